@@ -7,9 +7,11 @@ KUBE_VERSION = $(foreach p,component-base/version client-go/pkg/version,\
 	-X k8s.io/$(p).gitCommit=$(shell git rev-parse HEAD 2>/dev/null) -X k8s.io/$(p).gitTreeState=$(if $(shell git status --porcelain 2>/dev/null),dirty,clean) \
 	-X k8s.io/$(p).buildDate=$(shell TZ=UTC git show -s --date=format-local:%Y-%m-%dT%H:%M:%SZ --format=%cd 2>/dev/null))
 LDFLAGS  = -s -w -X main.version=$(VERSION) $(KUBE_VERSION)
+# Go's cache has the libraries as the program was built; other settings compile them all again.
+AS_BUILT = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build images up down test test-vm nightly bench lint generate clean
+.PHONY: help deps build images up down test test-vm sim chaos nightly bench lint generate clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -21,6 +23,7 @@ include mk/programs.mk
 include mk/conformance.mk
 include mk/clients.mk
 include mk/ecosystem.mk
+include mk/storage.mk
 
 build: deps programs ## build bin/skein with its programs
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/skein ./cmd/skein
@@ -41,19 +44,28 @@ GOTEST = $(GO) test -vet=off
 
 test: build images ## all tests, with the race detector; those that run containers or a mesh last, one at a time
 	$(GOTEST) -race -timeout 40m $$($(GO) list ./... | grep -vE '/(engine|kubelet/real|lab|tests/e2e)$$')
-	$(GOTEST) ./gossip # all its seeds; few of them run under the race detector
+	$(AS_BUILT) $(GOTEST) ./gossip # all its seeds; few of them run under the race detector
 	$(GOTEST) -race -timeout 40m -count 1 -p 1 $(ALONE)
 
-test-vm: build images ## one peer on Debian's cloud kernel with cgroup v2, in QEMU
-	$(GO) test -timeout 20m -tags vm -run TestVM -v ./tests/vm
+test-vm: RUN ?= TestVM
+test-vm: build images ## one peer on Debian's cloud kernel, in QEMU: cgroup v2, volumes (RUN=TestVMVolumes for these alone)
+	$(GO) test -timeout 50m -tags vm -run $(RUN) -v ./tests/vm
 
-nightly: test-vm clients ecosystem conformance ## what is too long for CI: run it before a release
+sim: ## SEEDS=500 histories of simulated meshes under faults
+	SKEIN_SIM_SEEDS=$(or $(SEEDS),500) $(GOTEST) -timeout 8h ./tests/sim -run TestHistories
+
+chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED=n has the same ones again
+	$(GO) run ./tests/chaos -minutes $(or $(MINUTES),30) $(if $(SEED),-seed $(SEED))
+
+nightly: test-vm clients ecosystem conformance conformance-storage chaos ## what is too long for CI: run it before a release
+	NIGHTLY=1 $(GOTEST) -run TestLargeMesh ./gossip
+	NIGHTLY=1 $(GOTEST) -timeout 10m -count 1 -run TestAHumanWhoIsWrong ./tests/e2e # it shows that the test of fencing would see two writers
 
 bench: build images ## figures: start, pods, memory, idle writes, requests, DNS
 	$(GO) run ./tests/bench
 
 lint: ## golangci-lint with the project's list
-	$(GO) tool -modfile=tools/go.mod golangci-lint run ./...
+	$(AS_BUILT) $$($(GO) tool -modfile=tools/go.mod -n golangci-lint) run ./...
 
 generate: ## generated code, to be committed
 	./provision/generate.sh

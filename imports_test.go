@@ -28,14 +28,18 @@ var allowed = map[string][]string{
 	"engine":      {"api"},
 	"kubelet":     {"api", "network"},
 	"proxy":       {"api", "network"},
+	"policy":      {"api", "network"},
+	"ingress":     {"api"},
 	"dnsaddon":    {"api"},
 	"localdisk":   {"api"},
+	"upgrade":     {"api"},
+	"backup":      {"api"},
 	"daemon": {
 		"api", "identity", "link", "network", "guard", "raftstore", "gossip", "apiserver",
-		"sched", "controllers", "engine", "kubelet", "proxy", "dnsaddon", "localdisk",
+		"sched", "controllers", "engine", "kubelet", "proxy", "policy", "ingress", "dnsaddon", "localdisk", "upgrade", "backup",
 	},
 	"lab":      {"api"},
-	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "daemon"}, // daemon: only its Config, which the flags fill
+	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "backup", "daemon", "upgrade"}, // daemon: only its Config, which the flags fill
 	"cmd":      {"cli", "daemon", "engine", "guard", "network"},
 	"tests":    {"api", "lab"},
 	"examples": {},
@@ -43,8 +47,8 @@ var allowed = map[string][]string{
 
 // pure packages decide; what reads or changes the world is their caller's.
 var pure = map[string]bool{
-	"gossip/view": true, "kubelet/admission": true, "kubelet/allocation": true, "kubelet/hostport": true, "kubelet/lifecycle": true,
-	"kubelet/nodestatus": true, "kubelet/pressure": true, "proxy/render": true, "raftstore/decide": true, "raftstore/fsm": true,
+	"api/fencing": true, "api/fencing/rule": true, "gossip/view": true, "ingress/route": true, "kubelet/admission": true, "kubelet/allocation": true, "kubelet/hostport": true, "kubelet/lifecycle": true,
+	"kubelet/nodestatus": true, "kubelet/pressure": true, "policy/render": true, "proxy/owner": true, "proxy/render": true, "raftstore/decide": true, "raftstore/fsm": true,
 	"sched/decide": true,
 }
 

@@ -102,6 +102,7 @@ func (s *Server) buildServers() error {
 	}
 	s.sealing, err = sealing.New(s.requestContext, sealing.Config{
 		Store: s.cfg.Store, Keys: s.cfg.Sealing, File: s.cfg.EncryptionFile, Files: s.files, Peer: string(s.cfg.Peer),
+		SealedKeys: s.cfg.SealedKeys,
 	})
 	if err != nil {
 		return err
@@ -168,7 +169,7 @@ func (s *Server) newAccess() (*access.Access, error) {
 	c := access.Config{
 		Objects: s.objects, Files: s.files, Peer: string(s.cfg.Peer), Issuer: s.cfg.Issuer,
 		InProcess: authenticator.RequestFunc(authenticateInProcess),
-		ClientCAs: s.cfg.ClientCAs, FrontProxyCAPEM: s.cfg.FrontProxy.CAPEM,
+		ClientCA:  s.cfg.ClientCA, IsRevoked: s.cfg.IsRevoked, FrontProxyCA: s.cfg.FrontProxy.CA,
 		AuthenticationFile: s.cfg.AuthenticationFile, AuthorizationFile: s.cfg.AuthorizationFile, TokenWebhook: s.cfg.TokenWebhook,
 	}
 	if s.tokens != nil {
@@ -185,7 +186,7 @@ func (s *Server) newAdmission(c *genericapiserver.RecommendedConfig) (admission.
 		Objects: s.objects, Kinds: s.cfg.Kinds,
 		CRDs:   func() ([]*apiextensionsv1.CustomResourceDefinition, error) { return s.crds.List(labels.Everything()) },
 		Client: c.LoopbackClientConfig, Informers: s.Informers,
-		Authorizer: s.access.Authorizer, RBAC: s.access.RBAC, Version: c.EffectiveVersion,
+		Authorizer: s.access.Authorizer, RBAC: s.access.RBAC, Version: c.EffectiveVersion, PodCIDRs: s.cfg.PodCIDRs,
 	})
 }
 
@@ -230,7 +231,7 @@ func (s *Server) newSystemObjects() (*systemobjects.Keeper, error) {
 	return systemobjects.New(systemobjects.Config{
 		Objects: s.objects, Client: s.ClientConfig(selfUser), ServiceCIDRs: s.cfg.ServiceCIDRs, APIPort: apiPort(s.cfg.Listener),
 		Endpoints: s.cfg.Endpoints, EndpointsChanged: s.cfg.EndpointsChanged, DNS: s.cfg.DNS, Metrics: s.cfg.MetricsServices,
-		ClientCAPEM: s.cfg.ClientCAPEM, FrontProxyCAPEM: s.cfg.FrontProxy.CAPEM, RequestHeaders: s.access.RequestHeaders, Log: s.cfg.Log,
+		ClientCA: s.cfg.ClientCA, FrontProxyCA: s.cfg.FrontProxy.CA, RequestHeaders: s.access.RequestHeaders, Log: s.cfg.Log,
 	})
 }
 
@@ -268,11 +269,14 @@ func (s *Server) genericConfig(options *registry.Options) (*genericapiserver.Rec
 	c.EnableProfiling = false         // buildAggregator serves it, once
 	c.FlowControl = nil               // package fairness queues requests, while the server is busy
 	c.StorageObjectCountTracker = nil // and counts objects itself
-	c.LongRunningFunc = longRunning()
+	c.LongRunningFunc = s.longRunning()
 	c.RequestTimeout = s.cfg.RequestTimeout
 	c.BuildHandlerChainFunc = s.buildHandlerChain
 	c.AddReadyzChecks(healthz.NamedCheck("store-quorum", s.checkQuorum), healthz.NamedCheck("first-objects", s.checkBootstrapped),
 		healthz.NamedCheck("stopping", s.checkNotStopping))
+	if check := s.cfg.CheckDisk; check != nil {
+		c.AddReadyzChecks(healthz.NamedCheck("store-disk", func(*http.Request) error { return check() }))
+	}
 	c.AddHealthChecks(healthz.NamedCheck("etcd", s.checkReplicaOpen)) // upstream's name of the store
 	c.AddHealthChecks(s.sealing.HealthChecks()...)
 	c.AggregatedDiscoveryGroupManager = aggregated.NewResourceManager("apis") // shared, else groups vanish from discovery

@@ -19,11 +19,21 @@ import (
 	"skein.dev/skein/apiserver/fairness"
 )
 
-func longRunning() genericapirequest.LongRunningRequestCheck {
-	return genericfilters.BasicLongRunningRequestCheck(
+// longRunning tells which requests take as long as they do.
+func (s *Server) longRunning() genericapirequest.LongRunningRequestCheck {
+	basic := genericfilters.BasicLongRunningRequestCheck(
 		sets.NewString("watch", "proxy"),
 		sets.NewString("attach", "exec", "proxy", "log", "portforward"),
 	)
+	unbounded := sets.New[string]()
+	for _, h := range s.cfg.Handlers {
+		if h.Unbounded {
+			unbounded.Insert(h.Path)
+		}
+	}
+	return func(r *http.Request, info *genericapirequest.RequestInfo) bool {
+		return basic(r, info) || !info.IsResourceRequest && unbounded.Has(info.Path)
+	}
 }
 
 // buildHandlerChain builds the filters from what is switched on: the default one's
@@ -47,7 +57,7 @@ func (s *Server) buildHandlerChain(api http.Handler, c *genericapiserver.Config)
 		unauthorized, c.Authentication.APIAudiences, c.Authentication.RequestHeaderConfig)
 	h = genericapifilters.WithWarningRecorder(h)
 	h = genericapifilters.WithRequestDeadline(h, s.audit.Backend, s.audit.Policy, c.LongRunningFunc, c.Serializer, c.RequestTimeout)
-	h = s.endStreamsOnShutdown(h, c.LongRunningFunc)
+	h = s.endStreams(h, c.LongRunningFunc)
 	if s.cfg.GoawayChance > 0 {
 		h = genericfilters.WithProbabilisticGoaway(h, s.cfg.GoawayChance)
 	}
@@ -78,9 +88,10 @@ func (s *Server) reportAuthenticatedClients(h http.Handler) http.Handler {
 	})
 }
 
-// endStreamsOnShutdown ends watches and streams when the server stops, so that they do
-// not hold up its shutdown.
-func (s *Server) endStreamsOnShutdown(h http.Handler, long genericapirequest.LongRunningRequestCheck) http.Handler {
+// endStreams ends watches and streams when the server stops, so that they do not hold up its
+// shutdown, and when the client's certificate is revoked: clients choose how long a watch may
+// take, and would see Secrets change after that.
+func (s *Server) endStreams(h http.Handler, long genericapirequest.LongRunningRequestCheck) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info, ok := genericapirequest.RequestInfoFrom(r.Context())
 		if !ok || !long(r, info) {
@@ -91,6 +102,17 @@ func (s *Server) endStreamsOnShutdown(h http.Handler, long genericapirequest.Lon
 		defer cancel()
 		stop := context.AfterFunc(s.streamContext, cancel)
 		defer stop()
+		if s.cfg.UntilRevoked != nil && r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
+			if revoked := s.cfg.UntilRevoked(r.TLS.PeerCertificates[0]); revoked != nil {
+				go func() {
+					select {
+					case <-revoked:
+						cancel()
+					case <-ctx.Done():
+					}
+				}()
+			}
+		}
 		h.ServeHTTP(w, r.WithContext(withQuietStreamLog(ctx, info, s.cfg.Log)))
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
+	"k8s.io/apiserver/pkg/storage/value"
 
 	"skein.dev/skein/apiserver/access"
 	"skein.dev/skein/apiserver/registry"
@@ -36,6 +37,19 @@ func (s *Server) MintToken(account *corev1.ServiceAccount, secret *corev1.Secret
 		return "", errors.New("this server has no key to sign tokens with")
 	}
 	return s.tokens.IssueLegacy(account, secret)
+}
+
+// Sealer encrypts values as Secrets are in the store. Those of Config.SealedKeys are sealed
+// anew when the key changes.
+func (s *Server) Sealer() value.Transformer { return s.sealing.Sealer() }
+
+// SetSealingKeys replaces the keys of Config.Sealing. All peers must have a new key before it
+// is the first one anywhere.
+func (s *Server) SetSealingKeys(keys []SealingKey) error {
+	if sealer := s.sealing.Sealer(); sealer != nil {
+		return sealer.SetKeyring(keys)
+	}
+	return nil
 }
 
 // Serves reports whether the resource is one of this server's own kinds, in

@@ -17,6 +17,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver/access"
 	"skein.dev/skein/apiserver/fairness"
 	"skein.dev/skein/apiserver/plugins"
@@ -38,12 +39,18 @@ type Config struct {
 	// TLS has the serving certificate (Certificates or GetCertificate); the
 	// server adds protocols and client authentication.
 	TLS *tls.Config
-	// ClientCAs signs the certificates of users and components; nil: nobody
-	// is authenticated by a certificate.
-	ClientCAs *x509.CertPool
-	// ClientCAPEM and ServingCAPEM are published in the ConfigMap
-	// kube-system/extension-apiserver-authentication and to token requesters.
-	ClientCAPEM, ServingCAPEM []byte
+	// ClientCA signs the certificates of users and components, and is published in
+	// the ConfigMap kube-system/extension-apiserver-authentication; nil: nobody is
+	// authenticated by a certificate.
+	ClientCA *trust.Bundle
+	// CheckDisk fails while the store cannot write to its disk; it is a check of /readyz. May be nil.
+	CheckDisk func() error
+	// IsRevoked tells client certificates that are no longer good though their dates are;
+	// nil: all are good.
+	IsRevoked func(*x509.Certificate) bool
+	// UntilRevoked returns a channel that is closed when IsRevoked begins to be true of a
+	// certificate, or nil if that will not be; may be nil itself.
+	UntilRevoked func(*x509.Certificate) <-chan struct{}
 	// FrontProxy is the identity of this server towards aggregated API servers.
 	// Clients with a certificate of its authority may ask for other users here.
 	FrontProxy FrontProxy
@@ -68,6 +75,9 @@ type Config struct {
 	// are stored in plain, which only tests want.
 	Sealing []SealingKey
 
+	// SealedKeys are keys of the store whose values others encrypt by [Server.Sealer].
+	SealedKeys []string
+
 	// EncryptionFile holds an EncryptionConfiguration, which is followed. It
 	// must say the same on all peers before its first providers encrypt.
 	// Empty: only secrets are sealed, by the keys above.
@@ -76,6 +86,8 @@ type Config struct {
 	// ServiceCIDRs are the ranges of cluster addresses, at most one an IP
 	// family, the primary family first. Empty means 10.96.0.0/16.
 	ServiceCIDRs []netip.Prefix
+	// PodCIDRs are the cluster's ranges for pods. No pool of addresses may have any of them.
+	PodCIDRs []netip.Prefix
 	// NodePorts is the range of node ports; zero means 30000-32767.
 	NodePorts PortRange
 
@@ -148,11 +160,11 @@ type Config struct {
 }
 
 // FrontProxy is the identity under which requests are passed on to other API
-// servers, with the user's name in headers. They know it by CAPEM, which is
+// servers, with the user's name in headers. They know it by CA, which is
 // published in the same ConfigMap.
 type FrontProxy struct {
 	CertFile, KeyFile string // may be one file; read again when it changes
-	CAPEM             []byte
+	CA                *trust.Bundle
 }
 
 // SealingKey is one AES-256 key.
@@ -177,13 +189,16 @@ type Handler struct {
 	// Open handlers get requests before authentication. The others are
 	// authorized as non-resource URLs.
 	Open bool
+	// Unbounded requests may take longer than RequestTimeout: they carry much.
+	Unbounded bool
 }
 
 // Kubelet says how the node API is reached.
 type Kubelet struct {
-	// TLS has the client certificate and the CA of kubelets; nil: logs, exec
-	// and the like answer 503.
+	// TLS has the client certificate; nil: logs, exec and the like answer 503.
 	TLS *tls.Config
+	// CA signs the certificates of kubelets; nil: the authorities in TLS do.
+	CA *trust.Bundle
 	// Port is the node API's port; 0 means the one in the Node's status, else
 	// 10250.
 	Port int32

@@ -1,10 +1,15 @@
 package apiserver_test
 
 import (
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
 	"strings"
 	"testing"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
+	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -12,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"skein.dev/skein/api/peerid"
 	"skein.dev/skein/apiserver/servertest"
 )
 
@@ -127,5 +133,32 @@ func TestANodeGetsTheTokensThatDriversOfItsVolumesAskFor(t *testing.T) {
 	}}, metav1.CreateOptions{})
 	if !apierrors.IsNotFound(err) {
 		t.Errorf("a token of a pod that is not: %v, want not found", err)
+	}
+}
+
+// One of another key would be good after the worker was removed.
+func TestAWorkerRequestsNoClientCertificates(t *testing.T) {
+	f := servertest.Start(t)
+	raw, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{
+		Subject: pkix.Name{CommonName: "system:node:n1", Organization: []string{"system:nodes"}},
+	}, servertest.NewKey(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	request := &certificatesv1.CertificateSigningRequest{
+		ObjectMeta: metav1.ObjectMeta{Name: "n1"},
+		Spec: certificatesv1.CertificateSigningRequestSpec{
+			Request: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: raw}), SignerName: certificatesv1.KubeAPIServerClientKubeletSignerName,
+			Usages: []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature, certificatesv1.UsageClientAuth},
+		},
+	}
+	for _, node := range []struct {
+		groups []string
+		may    bool
+	}{{[]string{"system:nodes", peerid.WorkersGroup}, false}, {[]string{"system:nodes"}, true}} {
+		_, err := f.Client(t, f.User(t, "system:node:n1", node.groups...)).CertificatesV1().CertificateSigningRequests().Create(t.Context(), request, metav1.CreateOptions{})
+		if node.may && err != nil || !node.may && !apierrors.IsForbidden(err) {
+			t.Errorf("a node in %v: %v", node.groups, err)
+		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	genericapiserver "k8s.io/apiserver/pkg/server"
 
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver/access"
 	"skein.dev/skein/apiserver/audit"
 	"skein.dev/skein/apiserver/fairness"
@@ -205,19 +206,41 @@ func (s *Server) newTLSConfig() *tls.Config {
 	c := s.cfg.TLS.Clone()
 	c.NextProtos = []string{"h2", "http/1.1"}
 	c.MinVersion = max(c.MinVersion, tls.VersionTLS12)
-	if s.cfg.ClientCAs != nil || s.access.RequestHeaders != nil {
-		// Verification is the authenticator's: a certificate that does not
-		// verify must be told so as 401, not break the handshake.
-		c.ClientAuth = tls.RequestClientCert
-		c.ClientCAs = x509.NewCertPool()
-		if s.cfg.ClientCAs != nil {
-			c.ClientCAs = s.cfg.ClientCAs.Clone()
-		}
-		if s.access.RequestHeaders != nil { // clients show only what is asked for
-			c.ClientCAs.AppendCertsFromPEM(s.cfg.FrontProxy.CAPEM)
-		}
+	if s.cfg.ClientCA == nil && s.cfg.FrontProxy.CA == nil {
+		return c
 	}
-	return c
+	// Verification is the authenticator's: a certificate that does not
+	// verify must be told so as 401, not break the handshake.
+	c.ClientAuth = tls.RequestClientCert
+	ask := &clientCertRequest{base: c, client: s.cfg.ClientCA, proxy: s.cfg.FrontProxy.CA}
+	first := c.Clone()
+	first.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return ask.currentConfig(), nil }
+	return first
+}
+
+// clientCertRequest names the authorities of clients in the TLS handshake: clients show
+// only a certificate that is asked for.
+type clientCertRequest struct {
+	base          *tls.Config
+	client, proxy *trust.Bundle
+
+	mu                    sync.Mutex // guards the fields below
+	clientPool, proxyPool *x509.CertPool
+	config                *tls.Config
+}
+
+// currentConfig returns the same configuration until the authorities change.
+func (r *clientCertRequest) currentConfig() *tls.Config {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	client, proxy := r.client.Pool(), r.proxy.Pool()
+	if r.config == nil || client != r.clientPool || proxy != r.proxyPool {
+		r.clientPool, r.proxyPool, r.config = client, proxy, r.base.Clone()
+		r.config.ClientCAs = x509.NewCertPool()
+		r.config.ClientCAs.AppendCertsFromPEM(r.client.PEM())
+		r.config.ClientCAs.AppendCertsFromPEM(r.proxy.PEM())
+	}
+	return r.config
 }
 
 // Handler returns the whole server as one handler, for callers with a listener of

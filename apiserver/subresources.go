@@ -40,7 +40,7 @@ func (s *Server) addSubresources(put putStorage) error {
 		put(core, "serviceaccounts/token", s.tokens.REST(r.Store))
 	}
 	if r := s.resources["/pods"]; r != nil {
-		pods := &podrest.Pods{Store: r.Store, Node: s.objects.Node, TLS: s.cfg.Kubelet.TLS, Port: s.cfg.Kubelet.Port, Authorizer: s.access.Authorizer}
+		pods := &podrest.Pods{Store: r.Store, Node: s.objects.Node, TLS: s.cfg.Kubelet.TLS, CA: s.cfg.Kubelet.CA, Port: s.cfg.Kubelet.Port, Authorizer: s.access.Authorizer}
 		for path, st := range pods.Storages() {
 			put(core, path, st)
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -19,6 +20,7 @@ import (
 type meshRequest struct {
 	verb, path string
 	query      map[string]string // what is empty is left out
+	body       io.Reader         // may be nil
 	what, hint string            // for errors; hint may be empty
 	done       string            // what was changed then, for the user; empty if nothing was
 }
@@ -39,6 +41,9 @@ func (c Config) askMesh(ctx context.Context, r meshRequest, reply any) error {
 		if value != "" {
 			req = req.Param(name, value)
 		}
+	}
+	if r.body != nil {
+		req = req.SetHeader("Content-Type", "application/octet-stream").Body(r.body)
 	}
 	result := req.Do(ctx)
 	raw, _ := result.Raw()

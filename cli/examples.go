@@ -1,9 +1,11 @@
 package cli
 
+import "maps"
+
 // listExamples returns the examples for the help of our commands, by command path
 // without "skein".
 func listExamples() map[string]string {
-	return map[string]string{
+	all := map[string]string{
 		"up": `  skein up --detach                           # a cluster of one peer, which goes on without this terminal
   skein up --name node1 --address 192.168.1.10 --detach
   skein up --config peer.yaml --detach        # a file whose keys are the flags below`,
@@ -12,21 +14,18 @@ func listExamples() map[string]string {
   SKEIN_TOKEN_FILE=/run/skein.token skein join node1 --detach`,
 		"start": `  skein start --detach                        # after a reboot
   skein start --peer 192.168.1.10 --detach    # all machines have other addresses, and no broadcasts get through`,
-		"stop":   `  skein stop && skein start --detach          # containers go on meanwhile`,
+		"stop": `  skein stop && skein start --detach          # containers go on meanwhile`,
+		"promote": `  skein promote --token-file token
+  ssh node1 skein token create | skein promote --token-file -`,
+		"demote": `  ssh node1 skein token create --worker | skein demote --token-file -`,
 		"leave":  `  skein leave && skein reset --yes            # this machine is free for something else`,
 		"remove": `  skein remove node1                          # its machine has burned`,
 		"recover": `  skein recover                               # what would go on, and what would be lost
   skein recover --yes`,
 		"reset": `  skein reset --yes                           # leaves the mesh first`,
-		"snapshot": `  (umask 077; skein snapshot key > backup.key)
-  skein snapshot save backup --key-file backup.key
-  skein snapshot restore backup --key-file backup.key --detach   # on a new machine`,
-		"snapshot key": `  (umask 077; skein snapshot key > backup.key)`,
-		"snapshot save": `  skein snapshot save backup --key-file backup.key
-  skein snapshot save /backups/$(date +%F) --recipient age1...    # nightly, on a peer that cannot open it
-  skein snapshot save - --recipient age1... | ssh store 'cat > backup'`,
-		"snapshot show":    `  skein snapshot show backup --key-file backup.key`,
-		"snapshot restore": `  skein snapshot restore backup --key-file backup.key --detach`,
+		"upgrade": `  skein upgrade --binary ./skein              # from any peer, as root
+  ./skein upgrade --dry-run                   # the new program itself: what would it do?
+  skein upgrade --back`,
 		"status": `  skein status
   skein status -o json`,
 		"kubeconfig": `  skein kubeconfig --user bob > bob.yaml      # for Bob, who may do nothing yet
@@ -39,10 +38,17 @@ func listExamples() map[string]string {
   skein token revoke abcdef`,
 		"token create": `  skein token create                          # for one machine, within a day
   skein token create --uses 10 --ttl 7d
+  skein token create --worker                 # for a machine that gets no key of the cluster
   (umask 077; skein token create > token)     # a file for skein join --token-file`,
 		"token list": `  skein token list
   skein token list -o json`,
 		"token revoke": `  skein token revoke abcdef                   # the ID, as the list has it`,
+		"ca": `  skein ca status
+  skein ca rotate`,
+		"ca status": `  skein ca status
+  skein ca status -o json`,
+		"ca rotate": `  skein ca rotate                             # in three months, or with --finish, the old ones go
+  skein remove node3 && skein ca rotate --now # node3 was stolen`,
 		"sealing-key": `  skein sealing-key list
   skein sealing-key rotate`,
 		"sealing-key list":    `  skein sealing-key list -o yaml`,
@@ -54,6 +60,10 @@ func listExamples() map[string]string {
 		"service-account-key list":   `  skein service-account-key list -o yaml`,
 		"service-account-key rotate": `  skein service-account-key rotate`,
 		"service-account-key drop":   `  skein service-account-key drop 0123456789abcdef`,
+		"setting": `  skein setting list
+  skein setting change voters 3`,
+		"setting list":   `  skein setting list -o json`,
+		"setting change": `  skein setting change voters 3`,
 		"image": `  docker save app:1 | skein image import -
   skein image list`,
 		"image import": `  skein image import app.tar
@@ -72,5 +82,32 @@ func listExamples() map[string]string {
 		"lab cut":    `  skein lab cut p1 p2                         # from the rest; they reach each other`,
 		"version": `  skein version
   skein version -o json`,
+	}
+	maps.Copy(all, listSnapshotExamples())
+	return all
+}
+
+func listSnapshotExamples() map[string]string {
+	return map[string]string{
+		"snapshot": `  (umask 077; skein snapshot key > backup.key)
+  skein snapshot save backup --key-file backup.key
+  skein snapshot restore backup --key-file backup.key --detach   # on a new machine`,
+		"snapshot key": `  (umask 077; skein snapshot key > backup.key)`,
+		"snapshot save": `  skein snapshot save backup --key-file backup.key
+  skein snapshot save /backups/$(date +%F) --recipient age1...    # nightly, on a peer that cannot open it
+  skein snapshot save - --recipient age1... | ssh store 'cat > backup'`,
+		"snapshot schedule": `  skein snapshot schedule --every 6h --to /var/backups --key-file backup.key
+  skein snapshot schedule --cron "30 3 * * *" --to s3://backups/mesh --endpoint https://minio.example.com:9000 --keep 30 --recipient age1...
+  skein snapshot schedule                     # the last ones, the next one, and what went wrong
+  skein snapshot schedule --off`,
+		"snapshot list": `  skein snapshot list
+  skein snapshot list s3://backups/mesh --endpoint https://minio.example.com:9000`,
+		"snapshot show": `  skein snapshot show backup --key-file backup.key`,
+		"snapshot diff": `  skein snapshot diff backup --key-file backup.key                 # since then
+  skein snapshot diff monday tuesday --key-file backup.key -n shop --kind deploy,configmap`,
+		"snapshot undo": `  skein snapshot undo deployment/web --to 3m
+  skein snapshot undo namespace/shop --from backup --key-file backup.key
+  skein snapshot undo configmap/settings -n shop --from s3://backups/mesh/NAME --key-file backup.key --dry-run`,
+		"snapshot restore": `  skein snapshot restore backup --key-file backup.key --detach`,
 	}
 }

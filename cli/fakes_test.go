@@ -14,6 +14,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -80,6 +82,10 @@ func serveRuntime(t *testing.T, socket string) {
 
 func (r *runtime) find(name string) int {
 	return slices.IndexFunc(r.images, func(i *runtimeapi.Image) bool { return i.Id == name || slices.Contains(i.RepoTags, name) })
+}
+
+func (r *runtime) Version(context.Context, *runtimeapi.VersionRequest) (*runtimeapi.VersionResponse, error) {
+	return &runtimeapi.VersionResponse{Version: "0.1.0", RuntimeName: "fake", RuntimeApiVersion: "v1"}, nil
 }
 
 func (r *runtime) ListImages(context.Context, *runtimeapi.ListImagesRequest) (*runtimeapi.ListImagesResponse, error) {
@@ -156,7 +162,7 @@ func serveNodes(t *testing.T, withOff bool) (url string) {
 			return
 		}
 		data, err := io.ReadAll(r.Body)
-		if name := strings.TrimSpace(string(data)); err == nil && strings.HasSuffix(name, ":1") {
+		if name := strings.TrimSpace(string(data)); err == nil && (strings.HasSuffix(name, ":1") || strings.HasSuffix(name, ":latest")) {
 			imported.Store(name, true)
 			_ = json.NewEncoder(w).Encode([]string{name})
 			return
@@ -185,4 +191,16 @@ contexts: [{name: c, context: {cluster: c, user: u}}], users: [{name: u, user: {
 		}
 	}
 	return nil
+}
+
+// serveBucket serves an S3-compatible store with the bucket "backups" until the test ends.
+func serveBucket(t *testing.T) (url string) {
+	t.Helper()
+	store := s3mem.New()
+	if err := store.CreateBucket("backups"); err != nil {
+		t.Fatal(err)
+	}
+	s := httptest.NewServer(gofakes3.New(store, gofakes3.WithLogger(gofakes3.DiscardLog())).Server())
+	t.Cleanup(s.Close)
+	return s.URL
 }

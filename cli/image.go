@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/grpclog"
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/daemon"
@@ -26,7 +26,7 @@ func newImage(c Config) *cobra.Command {
 }
 
 // openEngine opens the container engine of the peer that this machine is.
-func (p *ownPeerFlags) openEngine() (*engine.Engine, error) {
+func (p *ownPeerFlags) openEngine(ctx context.Context) (*engine.Engine, error) {
 	cfg, err := p.loadPeer()
 	if err != nil {
 		return nil, err
@@ -35,10 +35,11 @@ func (p *ownPeerFlags) openEngine() (*engine.Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	// gRPC would try for long and write about it.
-	conn, err := net.DialTimeout("unix", strings.TrimPrefix(e.Endpoint(), "unix://"), engineWithin) //nolint:noctx // a moment
-	if err == nil {
-		return e, conn.Close()
+	silenceGRPC()
+	ctx, cancel := context.WithTimeout(ctx, engineWithin)
+	defer cancel()
+	if err = e.Probe(ctx); err == nil {
+		return e, nil
 	}
 	if e.Embedded() {
 		return nil, hint.Add(fmt.Errorf("the container engine of %s does not run: %w", cfg.Name, err), "`skein start --detach` starts it")
@@ -46,7 +47,12 @@ func (p *ownPeerFlags) openEngine() (*engine.Engine, error) {
 	return nil, hint.Add(fmt.Errorf("the container engine at %s does not answer: %w", cfg.RuntimeEndpoint, err), "start it")
 }
 
-// engineWithin bounds the first connection to the container engine.
+// silenceGRPC keeps gRPC from writing its own lines: its errors say the same.
+func silenceGRPC() {
+	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
+}
+
+// engineWithin bounds the first question to the container engine.
 const engineWithin = 5 * time.Second
 
 func newImageImport(c Config) *cobra.Command {
@@ -62,7 +68,7 @@ func newImageImport(c Config) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			load := c.importOnMesh
 			if here || cmd.Flags().Changed("data-dir") {
-				e, err := at.openEngine()
+				e, err := at.openEngine(cmd.Context())
 				if err != nil {
 					return err
 				}
@@ -82,6 +88,9 @@ func (c Config) importFiles(ctx context.Context, files []string, load func(conte
 		names, err := c.importFile(ctx, path, load)
 		for _, name := range names {
 			_, _ = fmt.Fprintln(c.Streams.Out, name)
+			if strings.HasSuffix(name, ":latest") {
+				_, _ = fmt.Fprintln(c.Streams.ErrOut, "hint: for the tag latest pods ask a registry all the same, unless they say imagePullPolicy: IfNotPresent; use another tag")
+			}
 		}
 		if err != nil {
 			return err
@@ -118,7 +127,7 @@ func newImageList(c Config) *cobra.Command {
 			if err := out.checkFormat(); err != nil {
 				return err
 			}
-			e, err := at.openEngine()
+			e, err := at.openEngine(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -153,7 +162,7 @@ func newImagePull(c Config) *cobra.Command {
 		Short: "Have this machine's engine get images from their registries",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			e, err := at.openEngine()
+			e, err := at.openEngine(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -188,7 +197,7 @@ func newImageRemove(c Config) *cobra.Command {
 		Short: "Remove images, by name or ID, from this machine's engine",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			e, err := at.openEngine()
+			e, err := at.openEngine(cmd.Context())
 			if err != nil {
 				return err
 			}

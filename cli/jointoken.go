@@ -38,7 +38,7 @@ func (t *joinToken) readToken(in io.Reader) (string, error) {
 	}
 	file := cmp.Or(t.file, os.Getenv(tokenFileEnv))
 	if file == "" {
-		return "", hint.Add(errors.New("join needs a token"), "`skein token create` on a peer of the mesh prints one; --token-file names the file it is in")
+		return "", hint.Add(errors.New("a token is needed"), "`skein token create` on a peer of the mesh prints one; --token-file names the file it is in")
 	}
 	if file != "-" {
 		f, err := os.Open(file)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"skein.dev/skein/daemon"
 	"skein.dev/skein/lab"
 )
 
@@ -28,9 +30,19 @@ func (f *labFlags) openLab(c Config) (*lab.Lab, error) {
 		return nil, fmt.Errorf("find my own program: %w", err)
 	}
 	return lab.New(lab.Config{
-		Dir: f.dir, Commands: lab.Skein{Program: exe},
+		Dir: f.dir, Commands: lab.Skein{Program: exe}, HasLeft: hasLeft,
 		Forwarder: []string{exe, "lab", "forward", "--lab-dir", f.dir}, Out: c.Streams.ErrOut,
 	})
+}
+
+// hasLeft reports whether there is no peer in dataDir, or one that is no member of its mesh
+// any more as far as this machine knows.
+func hasLeft(dataDir string) bool {
+	if _, err := daemon.FindPeer(dataDir); err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	gone, err := daemon.ReadFarewell(dataDir)
+	return err == nil && gone != nil
 }
 
 func newLab(c Config) *cobra.Command {
@@ -38,7 +50,7 @@ func newLab(c Config) *cobra.Command {
 	cmd := &cobra.Command{Use: "lab", Short: "A mesh of several peers on this one machine, with faults on demand"}
 	cmd.PersistentFlags().StringVar(&f.dir, "lab-dir", defaultLab, "directory of the lab")
 	cmd.AddCommand(
-		newLabUp(c, f), newLabStatus(c, f), newLabKubeconfig(c, f), newLabKill(c, f), newLabExec(c, f), newLabImport(c, f), newLabForward(f),
+		newLabUp(c, f), newLabStatus(c, f), newLabKubeconfig(c, f), newLabKill(c, f), newLabPause(c, f), newLabExec(c, f), newLabImport(c, f), newLabForward(f),
 		labVerb(c, f, "down", "Take the lab away and leave nothing behind", cobra.NoArgs,
 			func(cmd *cobra.Command, l *lab.Lab, _ []string) error { return l.Down(cmd.Context()) }),
 		labVerb(c, f, "start PEER", "Start a peer that was stopped or killed", cobra.ExactArgs(1),
@@ -49,9 +61,13 @@ func newLab(c Config) *cobra.Command {
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Leave(cmd.Context(), args[0]) }),
 		labVerb(c, f, "cut PEER...", "Cut peers off from the rest", cobra.MinimumNArgs(1),
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Cut(cmd.Context(), args...) }),
+		labVerb(c, f, "mute PEER...", "Have all that peers send be lost; they still hear the others", cobra.MinimumNArgs(1),
+			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Mute(cmd.Context(), args...) }),
+		labVerb(c, f, "resume PEER", "Let a peer go on that was paused", cobra.ExactArgs(1),
+			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Resume(cmd.Context(), args[0]) }),
 		labVerb(c, f, "move PEER...", "Give peers other addresses, as new leases do", cobra.MinimumNArgs(1),
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Move(cmd.Context(), args...) }),
-		labVerb(c, f, "heal", "Undo all cuts", cobra.NoArgs,
+		labVerb(c, f, "heal", "Undo all cuts, and let all peers be heard", cobra.NoArgs,
 			func(cmd *cobra.Command, l *lab.Lab, _ []string) error { return l.Heal(cmd.Context()) }),
 	)
 	return cmd
@@ -102,6 +118,7 @@ func newLabUp(c Config, f *labFlags) *cobra.Command {
 			return nil
 		})
 	cmd.Flags().IntVar(&m.Peers, "peers", 0, "how many peers (default 3, or those that the lab has)")
+	cmd.Flags().IntVar(&m.Workers, "workers", 0, "how many workers beside them (default those that the lab has)")
 	cmd.Flags().StringVar(&images, "images", "", "directory whose .tar files are imported as images on every peer")
 	cmd.Flags().BoolVar(&m.Internet, "internet", false, "let the peers pull images from wherever this machine can; pods have no way out all the same")
 	return cmd
@@ -170,15 +187,29 @@ func newLabKubeconfig(c Config, f *labFlags) *cobra.Command {
 		})
 }
 
+// chosenPart returns the cgroup of a peer's daemon, or that of all its processes.
+func chosenPart(daemonOnly bool) string {
+	if daemonOnly {
+		return "daemon"
+	}
+	return ""
+}
+
+func newLabPause(c Config, f *labFlags) *cobra.Command {
+	var daemonOnly bool
+	cmd := labVerb(c, f, "pause PEER", "Stop all processes of a peer where they are, as when a machine is suspended", cobra.ExactArgs(1),
+		func(cmd *cobra.Command, l *lab.Lab, args []string) error {
+			return l.Pause(cmd.Context(), args[0], chosenPart(daemonOnly))
+		})
+	cmd.Flags().BoolVar(&daemonOnly, "daemon-only", false, "pause the daemon and nothing else; its guard replaces it after a while")
+	return cmd
+}
+
 func newLabKill(c Config, f *labFlags) *cobra.Command {
 	var daemonOnly bool
 	cmd := labVerb(c, f, "kill PEER", "Kill all processes of a peer at once, containers included", cobra.ExactArgs(1),
 		func(cmd *cobra.Command, l *lab.Lab, args []string) error {
-			part := ""
-			if daemonOnly {
-				part = "daemon"
-			}
-			return l.Kill(cmd.Context(), args[0], part)
+			return l.Kill(cmd.Context(), args[0], chosenPart(daemonOnly))
 		})
 	cmd.Flags().BoolVar(&daemonOnly, "daemon-only", false, "kill the daemon and nothing else; its guard starts it again")
 	return cmd
@@ -187,7 +218,15 @@ func newLabKill(c Config, f *labFlags) *cobra.Command {
 func newLabExec(c Config, f *labFlags) *cobra.Command {
 	return labVerb(c, f, "exec PEER -- COMMAND...", "Run a command on a peer; skein's verbs act on that peer, as on a machine of its own", cobra.MinimumNArgs(2),
 		func(cmd *cobra.Command, l *lab.Lab, args []string) error {
-			err := l.Exec(cmd.Context(), args[0], args[1:], c.Streams.In, c.Streams.Out, c.Streams.ErrOut)
+			argv := args[1:]
+			if argv[0] == "skein" { // this one, which need not be on the PATH
+				exe, err := os.Executable()
+				if err != nil {
+					return fmt.Errorf("find my own program: %w", err)
+				}
+				argv = append([]string{exe}, argv[1:]...)
+			}
+			err := l.Exec(cmd.Context(), args[0], argv, c.Streams.In, c.Streams.Out, c.Streams.ErrOut)
 			if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() > 0 {
 				return exitCode(exit.ExitCode()) // the command has said why
 			}

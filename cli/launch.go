@@ -65,7 +65,8 @@ func listSettings(flags *pflag.FlagSet) []string {
 // Ready. Detached it then returns; otherwise it stays until the guard ends or
 // the user interrupts, and then stops the peer.
 func (l *launch) run(ctx context.Context) error {
-	for _, line := range daemon.Advise(l.peer) {
+	silenceGRPC()
+	for _, line := range daemon.Advise(ctx, l.peer) {
 		l.printStep("warning: %s", line)
 	}
 	begin := time.Now()

@@ -32,7 +32,7 @@ func newStop(c Config) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "stop",
 		Short: "Stop this machine's peer; its containers go on",
-		Long: "stop ends the peer's daemon for a while, as for an upgrade. If it alone decides for the mesh, another peer " +
+		Long: "stop ends the peer's daemon for a while. If it alone decides for the mesh, another peer " +
 			"takes that over before. Its containers go on, unless --all is given.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

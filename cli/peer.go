@@ -27,9 +27,8 @@ type peerFlags struct {
 
 func (p *peerFlags) addFlags(fs *pflag.FlagSet) {
 	p.config = daemon.DefaultConfig()
-	p.config.DataDir = cmp.Or(os.Getenv(lab.DataDirEnv), p.config.DataDir)
 	p.config.AddFlags(fs)
-	fs.StringVar(&p.file, "config", daemon.DefaultConfigFile, "YAML file whose keys are these flags, read if it is there")
+	fs.StringVar(&p.file, "config", findConfigFile(), "YAML file whose keys are these flags, read if it is there")
 	fs.BoolVar(&p.detach, "detach", false, "return when the peer is Ready; otherwise stay in the foreground")
 }
 
@@ -93,7 +92,8 @@ func newJoin(c Config) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join ADDRESS --token-file FILE",
 		Short: "Make this machine a peer of the mesh that a peer at ADDRESS belongs to",
-		Long: "join makes this machine a full peer: it gets a copy of the cluster's state and all its keys. " +
+		Long: "join makes this machine a full peer: it gets a copy of the cluster's state and all its keys. With a token that was made " +
+			"with --worker it becomes a worker, which runs pods and gets neither. " +
 			"The token comes from `skein token create` on a peer of the mesh. A join that was cut off can be repeated with the same token.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -148,8 +148,11 @@ func (p *ownPeerFlags) loadPeer() (daemon.Config, error) {
 }
 
 func (p *ownPeerFlags) findDataDir() string {
-	return cmp.Or(p.dataDir, os.Getenv(lab.DataDirEnv), daemon.FindDataDir(daemon.DefaultConfigFile), daemon.DefaultConfig().DataDir)
+	return cmp.Or(p.dataDir, daemon.FindDataDir(findConfigFile()), daemon.DefaultConfig().DataDir)
 }
+
+// findConfigFile returns the path of this machine's configuration file: on a lab's peer its own.
+func findConfigFile() string { return cmp.Or(os.Getenv(lab.ConfigEnv), daemon.DefaultConfigFile) }
 
 // explainNoPeer says what to do where there is no peer, or none that this user may see.
 func explainNoPeer(dataDir string, err error) error {

@@ -31,8 +31,9 @@ func nameProgram(called string) string {
 	return name
 }
 
-// spellCommands makes the commands in text, which stand in backquotes, work when
+// spellCommands makes the commands in text, which stand in backquotes or $(), work when
 // they are pasted: the program is perhaps not on the PATH.
 func (c Config) spellCommands(text string) string {
-	return strings.ReplaceAll(text, "`skein ", "`"+nameProgram(c.Program)+" ")
+	name := nameProgram(c.Program)
+	return strings.NewReplacer("`skein ", "`"+name+" ", "&& skein ", "&& "+name+" ", "$(skein ", "$("+name+" ").Replace(text)
 }

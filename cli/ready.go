@@ -133,6 +133,7 @@ type startWatcher struct {
 	noQuorum bool   // it was seen without a quorum
 	step     string // what is waited for
 	last     error  // why it is not there yet
+	engine   error  // why the container engine of another program did not answer
 }
 
 // isReady reports whether the peer is Ready as the mesh sees it, not only as its own
@@ -143,6 +144,10 @@ func (w *startWatcher) isReady(ctx context.Context) bool {
 	if w.cfg.APIOnly() {
 		w.last = w.admin.getJSON(ctx, "/readyz", nil)
 		return w.last == nil
+	}
+	if w.engine = daemon.ProbeEngine(ctx, w.cfg); w.engine != nil {
+		w.last = w.engine
+		return false // the mesh may still remember the Node as it was before
 	}
 	at := "/api/v1/nodes/" + w.cfg.Name
 	var remembered, now corev1.Node
@@ -176,7 +181,7 @@ func judgeNode(n *corev1.Node) error {
 // readProgress observes the daemon: whether a part fails, and how much CPU time it has
 // had.
 func (w *startWatcher) readProgress(ctx context.Context) startProgress {
-	s := startProgress{step: w.step, failing: len(daemon.ReadFailures(w.cfg)) > 0}
+	s := startProgress{step: w.step, failing: len(daemon.ReadFailures(w.cfg)) > 0 || w.engine != nil}
 	if d, ok := w.askGuard(ctx); ok {
 		s.failing = s.failing || d.State == guard.Crashing
 		s.cpuTime = measureWork(d.PID)
@@ -200,8 +205,8 @@ func (w *startWatcher) askGuard(ctx context.Context) (guard.Guard, bool) {
 }
 
 // explainNotReady returns why the peer is not Ready, from the best source there is: the
-// mesh's quorum, without which parts fail too, the failures of its parts, the daemon's
-// last log line, or else the last request that failed.
+// mesh's quorum, without which parts fail too, the failures of its parts, its container
+// engine, the daemon's last log line, or else the last request that failed.
 func (w *startWatcher) explainNotReady(ctx context.Context) error {
 	not := func(why error) error { return fmt.Errorf("peer %s: %w: %w", w.cfg.Name, errNotReady, why) }
 	if err := w.checkQuorum(ctx); err != nil {
@@ -213,6 +218,9 @@ func (w *startWatcher) explainNotReady(ctx context.Context) error {
 			words = append(words, part+" does not run: "+failing[part])
 		}
 		return not(errors.New(strings.Join(words, "; ")))
+	}
+	if w.engine != nil {
+		return not(w.engine)
 	}
 	log := filepath.Join(w.cfg.DataDir, daemon.LogFile)
 	if d, ok := w.askGuard(ctx); ok && d.LastExit != "" && d.Starts > 1 {

@@ -56,7 +56,7 @@ func Kubectl(c Config) int {
 func kubectlOptions(c Config) (kubectl.KubectlOptions, *target) {
 	flags := genericclioptions.NewConfigFlags(true).WithDiscoveryBurst(300).WithDiscoveryQPS(50).WithWarningPrinter(c.Streams)
 	t := findTarget(flags, !c.ownFirst)
-	t.spellCommands = c.spellCommands
+	t.spellCommands, t.warnings = c.spellCommands, c.Streams.ErrOut
 	return kubectl.KubectlOptions{
 		Arguments:   append([]string{"kubectl"}, c.Args...),
 		IOStreams:   c.Streams,
@@ -175,8 +175,8 @@ func markOurs(cmd *cobra.Command, set map[*cobra.Command]bool) {
 func meshCommands(c Config) []*cobra.Command {
 	return []*cobra.Command{
 		onMachine(newUp(c)), onMachine(newJoin(c)), onMachine(newStart(c)), onMachine(newDaemon(c)), onMachine(newStandby(c)),
-		onMachine(newStop(c)), onMachine(newLeave(c)), newRemove(c), newRecover(c), onMachine(newReset(c)),
-		newStatus(c), newSnapshot(c), newKubeconfig(c), newToken(c), newAccountKey(c), newSealKey(c), newImage(c), onMachine(newLab(c)), onMachine(newVersion(c)),
+		onMachine(newStop(c)), onMachine(newPromote(c)), onMachine(newDemote(c)), onMachine(newLeave(c)), newRemove(c), newRecover(c), onMachine(newReset(c)), newUpgrade(c),
+		newStatus(c), newSnapshot(c), newKubeconfig(c), newToken(c), newCA(c), newAccountKey(c), newSealKey(c), newSetting(c), newImage(c), onMachine(newLab(c)), onMachine(newVersion(c)),
 	}
 }
 

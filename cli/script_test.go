@@ -47,6 +47,12 @@ func TestCommands(t *testing.T) {
 			switch filepath.Base(e.WorkDir) {
 			case "script-image":
 				return setUpImages(t, e.WorkDir)
+			case "script-snapshot":
+				e.Setenv("STORE", serveBucket(t))
+			case "script-ca": // it replaces the keys that all others use
+				for name, value := range startPeer(t) {
+					e.Setenv(name, value)
+				}
 			case "script-config":
 				serveGuard(t, filepath.Join(e.WorkDir, "run"))
 			}

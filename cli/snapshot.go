@@ -1,13 +1,11 @@
 package cli
 
 import (
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -18,20 +16,32 @@ import (
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/backup"
 	"skein.dev/skein/daemon"
 )
 
 func newSnapshot(c Config) *cobra.Command {
-	cmd := &cobra.Command{Use: "snapshot", Short: "Back the cluster up, and make a new one of a backup"}
-	cmd.AddCommand(newSnapshotKey(c), newSnapshotSave(c), newSnapshotShow(c), onMachine(newSnapshotRestore(c)))
+	cmd := &cobra.Command{Use: "snapshot", Short: "Back the cluster up, and bring objects or all of it back"}
+	cmd.AddCommand(newSnapshotKey(c), newSnapshotSave(c), newSnapshotSchedule(c), newSnapshotList(c), newSnapshotShow(c),
+		newSnapshotDiff(c), newSnapshotUndo(c), onMachine(newSnapshotRestore(c)))
 	return cmd
 }
 
 // snapshotKey holds the flags that say with which key a backup is sealed and opened.
-type snapshotKey struct{ file, recipient string }
+type snapshotKey struct{ file, recipient, endpoint string }
 
 func (k *snapshotKey) addFlag(fs *pflag.FlagSet) {
-	fs.StringVar(&k.file, "key-file", "", "file with the key that `skein snapshot key` has made")
+	fs.StringVar(&k.file, "key-file", "", "file with the key that 'skein snapshot key' has made")
+}
+
+// addReadFlags adds the flags of commands that read backups.
+func (k *snapshotKey) addReadFlags(fs *pflag.FlagSet) {
+	k.addFlag(fs)
+	addEndpointFlag(fs, &k.endpoint)
+}
+
+func addEndpointFlag(fs *pflag.FlagSet, endpoint *string) {
+	fs.StringVar(endpoint, "endpoint", "", "URL of the store of s3://BUCKET/PREFIX, if it is not Amazon's")
 }
 
 // readIdentities returns the keys in the file, which open what was sealed for them.
@@ -112,29 +122,13 @@ func newSnapshotSave(c Config) *cobra.Command {
 				return err
 			}
 			return c.writeFile(args[0], func(w io.Writer) error {
-				return sealBackup(w, to, func(w io.Writer) error { return daemon.FetchBackup(cmd.Context(), cfg, w) })
+				return backup.Seal(w, to, func(w io.Writer) error { return daemon.FetchBackup(cmd.Context(), cfg, w) })
 			})
 		},
 	}
 	key.addFlag(cmd.Flags())
 	cmd.Flags().StringVar(&key.recipient, "recipient", "", "public key for which the backup is sealed, instead of --key-file")
 	return cmd
-}
-
-// sealBackup has write write a backup, and writes it compressed and sealed to w.
-func sealBackup(w io.Writer, to age.Recipient, write func(io.Writer) error) error {
-	sealed, err := age.Encrypt(w, to)
-	if err != nil {
-		return fmt.Errorf("seal the backup: %w", err)
-	}
-	packed := gzip.NewWriter(sealed)
-	if err := write(packed); err != nil {
-		return err
-	}
-	if err := errors.Join(packed.Close(), sealed.Close()); err != nil {
-		return fmt.Errorf("seal the backup: %w", err)
-	}
-	return nil
 }
 
 // writeFile has write write a file that is there whole or not at all; path may be - for the
@@ -150,33 +144,47 @@ func (c Config) writeFile(path string, write func(io.Writer) error) error {
 	return nil
 }
 
-// openBackup opens the backup at path, - for the standard input. What it returns reads the
-// state that follows the head, and fails at its end if the file was changed or cut off.
-func (c Config) openBackup(path string, key *snapshotKey) (*daemon.Backup, io.Reader, error) {
+// openBackup opens the backup at path: a file, - for the standard input, or an object as
+// s3://BUCKET/PREFIX/NAME. What it returns reads the state that follows the head, and fails
+// at its end if the backup was changed or cut off.
+func (c Config) openBackup(ctx context.Context, path string, key *snapshotKey) (*daemon.Backup, io.Reader, error) {
 	ids, err := key.readIdentities()
 	if err != nil {
 		return nil, nil, err
 	}
-	in := c.Streams.In
-	if path != "-" {
-		f, err := os.Open(path)
-		if err != nil {
-			return nil, nil, fmt.Errorf("read the backup: %w", err)
-		}
-		in = f // closed with the process: it reads once
+	in, err := c.readSealed(ctx, path, key.endpoint)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read the backup: %w", err)
 	}
-	opened, err := age.Decrypt(in, ids...)
-	if _, other := errors.AsType[*age.NoIdentityMatchError](err); other {
+	unsealed, err := backup.Unseal(in, ids...)
+	if errors.Is(err, backup.ErrOtherKey) {
 		return nil, nil, fmt.Errorf("%s was sealed for another key than that in %s", path, key.file)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the backup %s: %w", path, err)
 	}
-	unpacked, err := gzip.NewReader(opened)
-	if err != nil {
-		return nil, nil, fmt.Errorf("open the backup %s: %w", path, err)
+	return daemon.ReadBackup(unsealed)
+}
+
+// readSealed returns a reader of the backup at path, which ends with the process: it reads once.
+func (c Config) readSealed(ctx context.Context, path, endpoint string) (io.Reader, error) {
+	t := backup.Target{Location: path, Endpoint: endpoint}
+	if path == "-" {
+		return c.Streams.In, nil
 	}
-	return daemon.ReadBackup(unpacked)
+	if !t.Shared() {
+		return os.Open(path)
+	}
+	end := strings.LastIndexByte(path, '/')
+	t.Location = path[:end]
+	if err := t.FindStore(); err != nil {
+		return nil, err
+	}
+	place, err := t.Open()
+	if err != nil {
+		return nil, err
+	}
+	return place.Open(ctx, path[end+1:])
 }
 
 // snapshotInfo describes a backup, for `skein snapshot show`; its JSON form is a promise.
@@ -196,15 +204,15 @@ func newSnapshotShow(c Config) *cobra.Command {
 		Use:   "show FILE",
 		Short: "Tell what is in a backup, and whether it is whole",
 		Args:  cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := out.checkFormat(); err != nil {
 				return err
 			}
-			b, state, err := c.openBackup(args[0], &key)
+			b, state, err := c.openBackup(cmd.Context(), args[0], &key)
 			if err != nil {
 				return err
 			}
-			info := snapshotInfo{Cluster: b.Keys.Cluster.ID, Created: b.Created, Version: b.Version, Peers: slices.Sorted(slices.Values(b.Peers))}
+			info := snapshotInfo{Cluster: b.Keys.Cluster.ID, Created: b.Created, Version: b.Version, Peers: b.Peers}
 			if info.Bytes, err = io.Copy(io.Discard, state); err != nil {
 				return fmt.Errorf("the backup %s is damaged: %w", args[0], err)
 			}
@@ -214,7 +222,7 @@ func newSnapshotShow(c Config) *cobra.Command {
 			})
 		},
 	}
-	key.addFlag(cmd.Flags())
+	key.addReadFlags(cmd.Flags())
 	out.addFlag(cmd.Flags())
 	return cmd
 }
@@ -237,7 +245,7 @@ func newSnapshotRestore(c Config) *cobra.Command {
 		},
 	}
 	p.addFlags(cmd.Flags())
-	key.addFlag(cmd.Flags())
+	key.addReadFlags(cmd.Flags())
 	_ = cmd.Flags().MarkHidden(peerFlag)
 	for _, name := range daemon.FirstPeerOnly() {
 		_ = cmd.Flags().MarkHidden(name) // the backup has them
@@ -246,7 +254,7 @@ func newSnapshotRestore(c Config) *cobra.Command {
 }
 
 func (c Config) restoreCluster(ctx context.Context, p *peerFlags, path string, key *snapshotKey) error {
-	b, state, err := c.openBackup(path, key)
+	b, state, err := c.openBackup(ctx, path, key)
 	if err != nil {
 		return err
 	}

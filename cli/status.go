@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/printers"
 	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/hint"
@@ -165,5 +166,6 @@ func (v statusView) renderStatus(m *status.Mesh, now time.Time) (text []byte, he
 			return nil, false, err
 		}
 	}
-	return []byte(v.config.spellCommands(out.String())), healthy, nil
+	// Workers say themselves which version they run, and how their nodes are.
+	return []byte(printers.EscapeTerminal(v.config.spellCommands(out.String()))), healthy, nil
 }

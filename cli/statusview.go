@@ -29,6 +29,10 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 	version, same := commonVersion(m.Peers)
 	tw := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	head := "NAME\tSTATUS\tSINCE\tADDRESS\tVOTES\tLEADS"
+	workers := slices.ContainsFunc(m.Peers, func(p status.Peer) bool { return p.Worker })
+	if workers {
+		head += "\tCLASS"
+	}
 	if !same {
 		head += "\tVERSION"
 	}
@@ -40,6 +44,9 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 			name, here = name+" *", true
 		}
 		row := []string{name, p.Status, formatAge(p.StatusSince, now), orDash(p.Address), orDash(showVote(p)), orDash(listLeaderships(m, p))}
+		if workers {
+			row = append(row, showClass(p))
+		}
 		if !same {
 			row = append(row, orDash(p.Version))
 		}
@@ -52,6 +59,9 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 	if here {
 		notes = append(notes, "* this machine")
 	}
+	if b := m.Backups; b != nil && !b.Newest.IsZero() {
+		notes = append(notes, "newest backup "+formatAge(b.Newest, now)+" ago")
+	}
 	if same && version != "" {
 		notes = append(notes, "all run "+version)
 	}
@@ -60,7 +70,16 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 			return err
 		}
 	}
-	return printTroubles(w, m.Peers)
+	if m.Rotation != "" {
+		if _, err := fmt.Fprintln(w, "keys: "+m.Rotation); err != nil {
+			return err
+		}
+	}
+	if err := printTroubles(w, m.Peers); err != nil || m.Backups == nil || m.Backups.Problem == "" {
+		return err
+	}
+	_, err := fmt.Fprintf(w, "\nbackups to %s: %s\n  > `skein snapshot schedule` shows since when\n", m.Backups.Location, m.Backups.Problem)
+	return err
 }
 
 func printTroubles(w io.Writer, peers []status.Peer) error {
@@ -93,6 +112,9 @@ func printPeer(w io.Writer, m *status.Mesh, p status.Peer, now time.Time) error 
 	if d := p.Disk; d != nil && d.SizeBytes > 0 {
 		line("Disk", fmt.Sprintf("%d %% full, %.1f of %.1f GB free", d.Used(), float64(d.FreeBytes)/1e9, float64(d.SizeBytes)/1e9))
 	}
+	if !p.CertificateExpires.IsZero() {
+		line("Certificate", "until "+p.CertificateExpires.Format(time.DateOnly)+", renewed by itself before")
+	}
 	line("Log", p.Log)
 	if len(p.Conditions) > 0 {
 		_, _ = fmt.Fprintln(tw, "\nCONDITION\tSTATUS\tSINCE\tREASON\tMESSAGE")
@@ -118,7 +140,18 @@ func commonVersion(peers []status.Peer) (version string, same bool) {
 	return version, true
 }
 
+// showClass returns the class of the peer's record in lower case.
+func showClass(p status.Peer) string {
+	if p.Worker {
+		return "worker"
+	}
+	return "full"
+}
+
 func showVote(p status.Peer) string {
+	if p.Vote != "" {
+		return p.Vote
+	}
 	if p.Votes() {
 		return "yes"
 	}

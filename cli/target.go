@@ -3,9 +3,11 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/http"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -39,6 +41,7 @@ type target struct {
 	spellCommands  func(string) string // makes commands in a text work
 	usesPeer       bool                // peer is what client-go reads, without the user's wish
 	reached        atomic.Bool         // a server has answered a command of kubectl's
+	warnings       io.Writer
 }
 
 // findTarget looks for this machine's peer. With homeFirst ~/.kube/config comes
@@ -196,6 +199,9 @@ func (t *target) explainErrors(cfg *rest.Config) *rest.Config {
 				t.endKubectl(t.sayNowhere())
 			}
 			resp, err := next.RoundTrip(r)
+			if err == nil && resp.StatusCode == http.StatusServiceUnavailable {
+				resp = t.readReplica(next, r, resp)
+			}
 			if err == nil {
 				t.reached.Store(true)
 			} else if told := t.explainError(err); told != err && !t.reached.Load() { //nolint:errorlint // is it the same one?
@@ -207,6 +213,31 @@ func (t *target) explainErrors(cfg *rest.Config) *rest.Config {
 	return cfg
 }
 
+// readReplica returns the response to a request for one pod as the peer that was asked last
+// knew it, if no quorum can say how it is now: logs and exec begin with that question, and
+// the pod's own machine answers the rest. For all other requests it returns refusal.
+func (t *target) readReplica(next http.RoundTripper, r *http.Request, refusal *http.Response) *http.Response {
+	isPod, _ := path.Match("/api/v1/namespaces/*/pods/*", r.URL.Path) // the pattern is right
+	if r.Method != http.MethodGet || !isPod || r.URL.Query().Has("resourceVersion") {
+		return refusal
+	}
+	again := r.Clone(r.Context())
+	query := again.URL.Query()
+	query.Set("resourceVersion", "0")
+	again.URL.RawQuery = query.Encode()
+	resp, err := next.RoundTrip(again)
+	if err != nil {
+		return refusal
+	}
+	if resp.StatusCode != http.StatusOK {
+		_ = resp.Body.Close() // the first refusal says more
+		return refusal
+	}
+	_ = refusal.Body.Close() // its reason is below
+	_, _ = fmt.Fprintln(t.warnings, "warning: there is no quorum: this is the pod as the peer last knew it; `skein status` says who is missing")
+	return resp
+}
+
 type roundTripper func(*http.Request) (*http.Response, error)
 
 // RoundTrip implements http.RoundTripper.
@@ -216,6 +247,16 @@ func (r roundTripper) RoundTrip(req *http.Request) (*http.Response, error) { ret
 func (t *target) endKubectl(err error) {
 	lines := append([]string{err.Error()}, hint.Of(err)...)
 	kubectlutil.CheckErr(errors.New(t.spellCommands(strings.Join(lines, "\nhint: ")))) // prints and exits
+}
+
+// reloadKubeconfig has the next restConfig read the files again.
+func (t *target) reloadKubeconfig() {
+	old, again := t.flags, genericclioptions.NewConfigFlags(true)
+	again.KubeConfig, again.Context, again.ClusterName, again.AuthInfoName = old.KubeConfig, old.Context, old.ClusterName, old.AuthInfoName
+	again.APIServer, again.TLSServerName, again.Insecure, again.CAFile = old.APIServer, old.TLSServerName, old.Insecure, old.CAFile
+	again.CertFile, again.KeyFile, again.BearerToken = old.CertFile, old.KeyFile, old.BearerToken
+	again.Impersonate, again.ImpersonateUID, again.ImpersonateGroup = old.Impersonate, old.ImpersonateUID, old.ImpersonateGroup
+	t.flags = again
 }
 
 // clientConfig returns how this command reaches its cluster. Its errors are for the user.

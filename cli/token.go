@@ -23,12 +23,13 @@ func newToken(c Config) *cobra.Command {
 }
 
 func newTokenCreate(c Config) *cobra.Command {
-	ttl, uses, quiet := lifetime(day), 1, false
+	ttl, uses, quiet, worker := lifetime(day), 1, false, false
 	cmd := &cobra.Command{
 		Use:   "create",
 		Short: "Make a join token and print it",
 		Long: "create makes a token with which a machine joins the mesh, and prints it. This is the only time it is told: " +
-			"the mesh keeps a hash. Whoever has it becomes a full peer, with all keys of the cluster: treat it as root's password.",
+			"the mesh keeps a hash. Whoever has it becomes a full peer, with all keys of the cluster: treat it as root's password. " +
+			"With --worker the machine becomes a worker, which runs pods and gets no key: for machines that you do not trust with the cluster.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			good := time.Duration(ttl)
@@ -39,12 +40,17 @@ func newTokenCreate(c Config) *cobra.Command {
 				return fmt.Errorf("uses %d: a token must admit at least one machine", uses)
 			}
 			ask := meshRequest{
-				verb: "POST", path: identity.TokensPath, query: map[string]string{"ttl": good.String(), "uses": strconv.Itoa(uses)}, what: "make token",
+				verb: "POST", path: identity.TokensPath, what: "make token",
+				query: map[string]string{"ttl": good.String(), "uses": strconv.Itoa(uses)},
+			}
+			one, many := "one machine", "machines"
+			if worker {
+				ask.query["worker"], one, many = "true", "one worker", "workers"
 			}
 			if !quiet {
-				ask.done = fmt.Sprintf("made a join token for %d machines, good for %s,", uses, &ttl)
+				ask.done = fmt.Sprintf("made a join token for %d %s, good for %s,", uses, many, &ttl)
 				if uses == 1 {
-					ask.done = fmt.Sprintf("made a join token for one machine, good for %s,", &ttl)
+					ask.done = fmt.Sprintf("made a join token for %s, good for %s,", one, &ttl)
 				}
 			}
 			var reply identity.NewTokenReply
@@ -59,6 +65,7 @@ func newTokenCreate(c Config) *cobra.Command {
 	}
 	cmd.Flags().Var(&ttl, "ttl", "how long the token is good for")
 	cmd.Flags().IntVar(&uses, "uses", uses, "how many machines may join with it")
+	cmd.Flags().BoolVar(&worker, "worker", false, "machines that join with it become workers: they run pods, and get no key of the cluster")
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print the token and nothing else")
 	return cmd
 }
@@ -88,6 +95,8 @@ type tokenRow struct {
 	// that did.
 	Uses   int      `json:"uses"`
 	Joined []string `json:"joined"`
+	// Worker says that they join as workers.
+	Worker bool `json:"worker,omitempty"`
 }
 
 func newTokenList(c Config) *cobra.Command {
@@ -112,7 +121,11 @@ func newTokenList(c Config) *cobra.Command {
 					if r.Expired {
 						expires += " (expired)"
 					}
-					_, _ = fmt.Fprintf(w, "%s\t%s\t%d/%d\t%s\n", r.ID, expires, len(r.Joined), r.Uses, strings.Join(r.Joined, ","))
+					uses := fmt.Sprintf("%d/%d", len(r.Joined), r.Uses)
+					if r.Worker {
+						uses += " workers"
+					}
+					_, _ = fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", r.ID, expires, uses, strings.Join(r.Joined, ","))
 				}
 			})
 		},
@@ -124,7 +137,7 @@ func newTokenList(c Config) *cobra.Command {
 func tokenRows(list identity.TokenList, now time.Time) []tokenRow {
 	rows := []tokenRow{}
 	for _, t := range list.Tokens {
-		row := tokenRow{ID: t.ID, Expires: t.Expires, Expired: t.Expired(now), Uses: t.Uses, Joined: []string{}}
+		row := tokenRow{ID: t.ID, Expires: t.Expires, Expired: t.Expired(now), Uses: t.Uses, Joined: []string{}, Worker: t.Worker}
 		for _, j := range t.Joined {
 			row.Joined = append(row.Joined, string(j.Name))
 		}

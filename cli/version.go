@@ -5,6 +5,8 @@ import (
 	"runtime"
 
 	"github.com/spf13/cobra"
+
+	"skein.dev/skein/daemon"
 )
 
 func newVersion(c Config) *cobra.Command {
@@ -19,9 +21,7 @@ func newVersion(c Config) *cobra.Command {
 				_, err := fmt.Fprintln(c.Streams.Out, versionLine(c))
 				return err
 			}
-			return out.writeResult(c.Streams.Out, map[string]string{
-				"version": c.Version, "go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH,
-			}, nil)
+			return out.writeResult(c.Streams.Out, daemon.DescribeProgram(c.Version), nil)
 		},
 	}
 	out.addFlag(cmd.Flags())

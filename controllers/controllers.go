@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/metadata"
@@ -19,8 +20,10 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/metrics"
 	"skein.dev/skein/api/role"
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/controllers/accounttoken"
 	"skein.dev/skein/controllers/csr"
+	"skein.dev/skein/controllers/nodelifecycle"
 	"skein.dev/skein/controllers/run"
 )
 
@@ -45,16 +48,21 @@ type Config struct {
 	Log *slog.Logger
 	// Members tells which peers are alive.
 	Members member.View
+	// Losses and FencingTime replace the pods that must not run twice when their machine is
+	// lost; see nodelifecycle.Fencing. The zero values leave that to humans.
+	Losses      nodelifecycle.Losses
+	FencingTime time.Duration
 	// Monitor returns an informer of the metadata of a kind, which the garbage
 	// collector runs. Nil, or where it returns nil: the collector watches the
 	// metadata itself.
 	Monitor func(schema.GroupVersionResource) cache.SharedIndexInformer
-	// RootCA is the PEM bundle published as kube-root-ca.crt in every
-	// namespace; empty: not published.
-	RootCA []byte
-	// ClientCA signs approved certificate requests of clients, ServingCA those
-	// of kubelets' servers; nil: approved requests stay unsigned.
-	ClientCA, ServingCA *csr.Authority
+	// RootCA has the authorities published as kube-root-ca.crt in every
+	// namespace; nil: not published.
+	RootCA *trust.Bundle
+	// ClientCA returns the authority that signs approved certificate requests of
+	// clients now, ServingCA that of kubelets' servers; nil: approved requests stay
+	// unsigned.
+	ClientCA, ServingCA func() *csr.Authority
 	// MintToken makes the tokens of Secrets of type
 	// kubernetes.io/service-account-token; nil: they stay empty.
 	MintToken accounttoken.Mint

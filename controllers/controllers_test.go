@@ -21,6 +21,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/member/membertest"
 	"skein.dev/skein/api/role"
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver/servertest"
 	"skein.dev/skein/controllers"
 	"skein.dev/skein/controllers/fakeapi"
@@ -30,12 +31,13 @@ type cluster struct {
 	*testing.T
 	client  *fakeapi.Client
 	members *membertest.View
+	root    *trust.Bundle
 }
 
 func start(t *testing.T, objects ...runtime.Object) *cluster {
 	t.Helper()
 	client := fakeapi.New(t, objects...)
-	c := &cluster{T: t, client: client, members: membertest.New("n1", "n2", "n3")}
+	c := &cluster{T: t, client: client, members: membertest.New("n1", "n2", "n3"), root: trust.New([]byte("the root"))}
 	factory := informers.NewSharedInformerFactory(client, 0)
 	log := slog.New(slog.DiscardHandler)
 	if testing.Verbose() {
@@ -45,7 +47,7 @@ func start(t *testing.T, objects ...runtime.Object) *cluster {
 		As: func(string) (controllers.Access, error) {
 			return controllers.Access{Kit: component.Kit{Client: client, Informers: factory, Recorder: &events.FakeRecorder{}, Log: log}}, nil
 		},
-		Log: log, Members: c.members, RootCA: []byte("the root"),
+		Log: log, Members: c.members, RootCA: c.root,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -232,10 +234,15 @@ func TestNamespaceGetsItsAccountAndRoot(t *testing.T) {
 		_, err := c.client.CoreV1().ServiceAccounts("default").Get(t.Context(), "default", metav1.GetOptions{})
 		return err == nil
 	})
-	c.wait("the root", func() bool {
-		m, err := c.client.CoreV1().ConfigMaps("default").Get(t.Context(), "kube-root-ca.crt", metav1.GetOptions{})
-		return err == nil && m.Data["ca.crt"] == "the root"
-	})
+	hasRoot := func(want string) func() bool {
+		return func() bool {
+			m, err := c.client.CoreV1().ConfigMaps("default").Get(t.Context(), "kube-root-ca.crt", metav1.GetOptions{})
+			return err == nil && m.Data["ca.crt"] == want
+		}
+	}
+	c.wait("the root", hasRoot("the root"))
+	c.root.Replace([]byte("another root"))
+	c.wait("the new root", hasRoot("another root"))
 	if err := c.client.CoreV1().ServiceAccounts("default").Delete(t.Context(), "default", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}

@@ -21,6 +21,7 @@ import (
 	"skein.dev/skein/controllers/ephemeral"
 	"skein.dev/skein/controllers/gc"
 	"skein.dev/skein/controllers/job"
+	"skein.dev/skein/controllers/loadbalancer"
 	"skein.dev/skein/controllers/migration"
 	"skein.dev/skein/controllers/namespace"
 	"skein.dev/skein/controllers/nodelifecycle"
@@ -86,7 +87,9 @@ func (c *Config) listMakers() []maker {
 		{name: "serviceaccount-controller", account: "service-account-controller", make: adaptKitConstructor(serviceaccount.New)},
 		// It makes tokens for every account, which only kube-controller-manager may do.
 		{name: "serviceaccount-token-controller", make: func(a Access) (run.Controller, error) { return accounttoken.New(a.Kit, c.MintToken, c.RootCA) }},
-		{name: "node-lifecycle-controller", account: "node-controller", make: func(a Access) (run.Controller, error) { return nodelifecycle.New(a.Kit, c.Members) }},
+		{name: "node-lifecycle-controller", account: "node-controller", make: func(a Access) (run.Controller, error) {
+			return nodelifecycle.New(a.Kit, c.Members, nodelifecycle.Fencing{Losses: c.Losses, LeaseTime: c.FencingTime})
+		}},
 		{name: "pod-garbage-collector-controller", account: "pod-garbage-collector", make: adaptKitConstructor(podgc.New)},
 		{name: "daemonset-controller", account: "daemon-set-controller", needs: "daemonsets.apps controllerrevisions.apps", make: adaptKitConstructor(daemonset.New)},
 		{name: "statefulset-controller", account: "statefulset-controller", needs: "statefulsets.apps controllerrevisions.apps", make: func(a Access) (run.Controller, error) {
@@ -129,12 +132,16 @@ func (c *Config) listMakers() []maker {
 			name: "storage-version-migrator-controller", account: "storage-version-migrator-controller",
 			needs: "storageversionmigrations.storagemigration.k8s.io", allKinds: true, make: func(a Access) (run.Controller, error) { return migration.New(a.Kit, a.Metadata) },
 		},
+		{name: "service-lb-controller", account: "service-controller", make: func(a Access) (run.Controller, error) {
+			return loadbalancer.New(a.Kit, c.Members, c.servesAll("addresspools.mesh.skein.dev"))
+		}},
+		{name: "ingress-status-controller", account: "ingress-status-controller", make: adaptKitConstructor(loadbalancer.NewIngress)},
 		{name: "namespace-controller", account: "namespace-controller", allKinds: true, make: func(a Access) (run.Controller, error) { return namespace.New(a.Kit, a.Metadata) }},
 		{name: "garbage-collector-controller", account: "generic-garbage-collector", allKinds: true, make: func(a Access) (run.Controller, error) {
 			return gc.New(a.Kit, a.Metadata, c.Monitor)
 		}},
 	}
-	if len(c.RootCA) > 0 {
+	if c.RootCA != nil {
 		all = append(all,
 			maker{name: "root-ca-certificate-publisher-controller", account: "root-ca-cert-publisher", make: func(a Access) (run.Controller, error) {
 				return serviceaccount.NewRoot(a.Kit, c.RootCA)

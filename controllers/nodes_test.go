@@ -90,6 +90,12 @@ func TestANodeThatIsAPeerHasItsRole(t *testing.T) {
 	if _, ok := c.node("foreign").Labels["node-role.kubernetes.io/control-plane"]; ok {
 		t.Error("a node that is no peer has the role")
 	}
+	c.members.Set(member.Peer{Name: "n1", State: member.Alive, Worker: true})
+	c.wait("it is a worker now, and nothing else", func() bool {
+		_, worker := c.node("n1").Labels["node-role.kubernetes.io/worker"]
+		_, full := c.node("n1").Labels["node-role.kubernetes.io/control-plane"]
+		return worker && !full
+	})
 }
 
 func TestAKubeletThatContradictsIsBelieved(t *testing.T) {

@@ -383,6 +383,10 @@ func TestRealAPITokensGoWithTheirAccount(t *testing.T) {
 	waitFor(m, "the token", get, func(s *corev1.Secret) bool {
 		return string(s.Data["token"]) == "token of robot" && len(s.Data["ca.crt"]) > 0
 	})
+	m.root.Replace([]byte("another root"))
+	waitFor(m, "the new root, beside the same token", get, func(s *corev1.Secret) bool {
+		return string(s.Data["ca.crt"]) == "another root" && string(s.Data["token"]) == "token of robot"
+	})
 	if err := m.admin.CoreV1().ServiceAccounts("app").Delete(t.Context(), "robot", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}

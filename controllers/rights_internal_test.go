@@ -13,6 +13,7 @@ import (
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member/membertest"
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver/bootstrap"
 	"skein.dev/skein/controllers/csr"
 )
@@ -47,8 +48,9 @@ func writes(r rbacv1.PolicyRule, gr schema.GroupResource) bool {
 }
 
 func TestEachControllerIsAUserThatMayWriteWhatItDeclares(t *testing.T) {
+	none := func() *csr.Authority { return nil }
 	cfg := Config{
-		Members: membertest.New(), RootCA: []byte("root"), ClientCA: &csr.Authority{}, ServingCA: &csr.Authority{},
+		Members: membertest.New(), RootCA: trust.New([]byte("root")), ClientCA: none, ServingCA: none,
 		Serves: func(schema.GroupResource) bool { return true },
 	}
 	client := fake.NewClientset()

@@ -25,6 +25,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/member/membertest"
 	"skein.dev/skein/api/role"
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver/kinds"
 	"skein.dev/skein/apiserver/registry"
 	"skein.dev/skein/apiserver/servertest"
@@ -42,12 +43,13 @@ type mesh struct {
 	server  *servertest.Server
 	admin   *kubernetes.Clientset
 	members *membertest.View
+	root    *trust.Bundle
 }
 
 func serve(t *testing.T) *mesh {
 	t.Helper()
 	m := &mesh{T: t, members: membertest.New(), server: servertest.Start(t)}
-	m.admin = m.server.Admin
+	m.admin, m.root = m.server.Admin, trust.New(m.server.CA.PEM)
 	for _, n := range []string{"n1", "n2", "n3"} {
 		m.node(n)
 	}
@@ -97,11 +99,11 @@ func (m *mesh) components() {
 		return controllers.Access{Kit: k, Metadata: md}, err
 	}
 	cert, key := m.server.CA.Cert, m.server.CA.Key
-	authority := csr.Authority{Cert: cert, Key: key}
+	authority := func() *csr.Authority { return &csr.Authority{Cert: cert, Key: key} }
 	all, err := controllers.New(controllers.Config{
-		As: as, Log: log, Members: m.members, RootCA: m.server.CA.PEM, Serves: served,
+		As: as, Log: log, Members: m.members, RootCA: m.root, Serves: served,
 		MintToken: func(a *corev1.ServiceAccount, _ *corev1.Secret) (string, error) { return "token of " + a.Name, nil },
-		ClientCA:  &authority, ServingCA: &authority,
+		ClientCA:  authority, ServingCA: authority,
 	})
 	if err != nil {
 		m.Fatal(err)

@@ -28,24 +28,24 @@ var errAddresses = errors.New("the machine has other addresses now")
 // followAddresses ends with errAddresses when the machine has lost one of the
 // addresses that this peer goes by. Addresses that were
 // set by a flag only change with it.
-func (p *peer) followAddresses(ctx context.Context) error {
-	if !p.foundAddresses {
+func (n *node) followAddresses(ctx context.Context) error {
+	if !n.foundAddresses {
 		<-ctx.Done()
 		return nil
 	}
 	var away moveDetector
-	return followChanges(ctx, p.hearAddresses, func() (time.Duration, error) {
+	return followChanges(ctx, n.hearAddresses, func() (time.Duration, error) {
 		machine, err := machineAddresses()
 		if err != nil {
 			return 0, nil //nolint:nilerr // it is looked at again
 		}
-		now, err := p.findAddresses()
+		now, err := n.findAddresses()
 		if err != nil {
 			return 0, nil //nolint:nilerr // likewise
 		}
-		again, gone := away.confirmMove(hasMoved(p.Addresses, now, machine), time.Now())
+		again, gone := away.confirmMove(hasMoved(n.Addresses, now, machine), time.Now())
 		if gone {
-			return 0, fmt.Errorf("%w: %v instead of %v", errAddresses, now, p.Addresses)
+			return 0, fmt.Errorf("%w: %v instead of %v", errAddresses, now, n.Addresses)
 		}
 		return again, nil
 	})
@@ -93,13 +93,13 @@ func followChanges(ctx context.Context, hear func(context.Context) <-chan struct
 
 // hearAddresses tells of address changes until ctx ends or the kernel had more
 // to say than was read in time, as when many pods start at once.
-func (p *peer) hearAddresses(ctx context.Context) <-chan struct{} {
+func (n *node) hearAddresses(ctx context.Context) <-chan struct{} {
 	updates, done := make(chan netlink.AddrUpdate), make(chan struct{})
 	err := netlink.AddrSubscribeWithOptions(updates, done, netlink.AddrSubscribeOptions{
-		ErrorCallback: func(err error) { p.log.DebugContext(ctx, "netlink messages about addresses were lost", "err", err) },
+		ErrorCallback: func(err error) { n.log.DebugContext(ctx, "netlink messages about addresses were lost", "err", err) },
 	})
 	if err != nil {
-		p.log.DebugContext(ctx, "cannot subscribe to address changes, checking once a minute", "err", err)
+		n.log.DebugContext(ctx, "cannot subscribe to address changes, checking once a minute", "err", err)
 		return nil
 	}
 	release := context.AfterFunc(ctx, func() { close(done) })
@@ -215,10 +215,10 @@ func findAddresses(toward ...netip.Addr) ([]netip.Addr, error) {
 }
 
 // findAddresses returns the source addresses by which this machine reaches the other peers.
-func (p *peer) findAddresses() ([]netip.Addr, error) {
-	p.recordMu.Lock()
-	seeds := p.record.Seeds
-	p.recordMu.Unlock()
+func (n *node) findAddresses() ([]netip.Addr, error) {
+	n.recordMu.Lock()
+	seeds := n.record.Seeds
+	n.recordMu.Unlock()
 	return findAddresses(seedAddresses(seeds)...)
 }
 

@@ -127,7 +127,7 @@ func TestTheKernelsNewsOfAddressesAreHeard(t *testing.T) {
 	defer cancel()
 	var news <-chan struct{}
 	machine.Do(t, func() error {
-		news = (&peer{log: slog.New(slog.DiscardHandler)}).hearAddresses(ctx)
+		news = (&peer{node: node{log: slog.New(slog.DiscardHandler)}}).hearAddresses(ctx)
 		lo, err := netlink.LinkByName("lo")
 		if err != nil {
 			return err

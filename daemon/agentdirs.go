@@ -30,9 +30,20 @@ type agentDir struct {
 	shared bool
 }
 
+const wellKnownKubeletDir = "/var/lib/kubelet"
+
+// kubeletPath returns the name by which the kubelet has its directory.
+func (c *Config) kubeletPath() string {
+	own := filepath.Join(c.DataDir, kubeletDir)
+	if bound, err := isSameDir(own, wellKnownKubeletDir); err == nil && bound {
+		return wellKnownKubeletDir
+	}
+	return own
+}
+
 func (c *Config) listAgentDirs() []agentDir {
 	dirs := []agentDir{
-		{own: filepath.Join(c.DataDir, kubeletDir), wellKnown: "/var/lib/kubelet"},
+		{own: filepath.Join(c.DataDir, kubeletDir), wellKnown: wellKnownKubeletDir},
 		{own: filepath.Join(c.DataDir, "pods"), wellKnown: "/var/log/pods"},
 		{own: filepath.Join(c.DataDir, "containers"), wellKnown: "/var/log/containers"},
 	}
@@ -65,8 +76,9 @@ var (
 	errMounted = errors.New("pods have volumes below the other; it is bound when the machine has started anew")
 )
 
-// bindDir mounts the directory at its well-known name, unless that was done before. Its mounts propagate among themselves only: were they shared with own,
-// each would be there twice.
+// bindDir mounts the directory at its well-known name, unless that was done before. Its
+// mounts propagate among themselves only: were they shared with own, each would be there
+// twice.
 func (d agentDir) bindDir() error {
 	own, at := d.own, d.wellKnown
 	for _, dir := range []string{own, at} {

@@ -4,17 +4,25 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"runtime"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"skein.dev/skein/api/osthread"
 )
 
 func TestAgentsFindThePeersDirectoryUnderItsWellKnownName(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("mounts need root")
 	}
-	runtime.LockOSThread() // never unlocked: the thread ends with its mounts
+	_ = osthread.Do(func() error {
+		testAgentDirs(t)
+		return nil
+	})
+}
+
+func testAgentDirs(t *testing.T) {
+	t.Helper()
 	if err := errors.Join(unix.Unshare(unix.CLONE_FS|unix.CLONE_NEWNS), unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "")); err != nil {
 		t.Fatal(err)
 	}

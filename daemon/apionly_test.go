@@ -87,18 +87,24 @@ func (p *apiPeer) serve() {
 		}
 	})
 	p.Cleanup(p.stop)
-	rest, err := clientcmd.BuildConfigFromFlags("", p.config.Kubeconfig)
-	if err != nil {
-		p.Fatal(err)
-	}
-	rest.QPS = -1
-	if p.client, err = kubernetes.NewForConfig(rest); err != nil {
-		p.Fatal(err)
-	}
 	p.eventually("peer "+p.config.Name+" is ready", func() bool {
+		p.login() // at its start a peer may write another kubeconfig
 		_, err := p.client.Discovery().RESTClient().Get().AbsPath("/readyz").DoRaw(p.Context())
 		return err == nil
 	})
+}
+
+// login makes the client by the kubeconfig as it is now.
+func (p *apiPeer) login() {
+	p.Helper()
+	cfg, err := clientcmd.BuildConfigFromFlags("", p.config.Kubeconfig)
+	if err != nil {
+		p.Fatal(err)
+	}
+	cfg.QPS = -1
+	if p.client, err = kubernetes.NewForConfig(cfg); err != nil {
+		p.Fatal(err)
+	}
 }
 
 func (p *apiPeer) eventually(what string, ok func() bool) {
@@ -146,10 +152,11 @@ func (b *lockedBuffer) String() string {
 	return b.buf.String()
 }
 
-// token makes a join token, as `skein token create` does.
-func (p *apiPeer) token() string {
+// token makes a join token for one machine, as `skein token create` does.
+func (p *apiPeer) token(worker bool) string {
 	p.Helper()
-	raw, err := p.client.Discovery().RESTClient().Post().AbsPath(identity.TokensPath).Param("uses", "1").Param("ttl", "1h").DoRaw(p.Context())
+	raw, err := p.client.Discovery().RESTClient().Post().AbsPath(identity.TokensPath).
+		Param("uses", "1").Param("ttl", "1h").Param("worker", strconv.FormatBool(worker)).DoRaw(p.Context())
 	if err != nil {
 		p.Fatalf("make a token: %v: %s", err, raw)
 	}
@@ -164,7 +171,7 @@ func found(ctx context.Context, c daemon.Config) error { return daemon.Create(ct
 
 func (p *apiPeer) join(to *apiPeer) {
 	p.Helper()
-	at, token := net.JoinHostPort("127.0.0.1", strconv.Itoa(to.config.Port)), to.token()
+	at, token := net.JoinHostPort("127.0.0.1", strconv.Itoa(to.config.Port)), to.token(false)
 	p.run(func(ctx context.Context, c daemon.Config) error {
 		return daemon.Join(ctx, c, daemon.Invitation{Address: at, Token: token}, time.Now())
 	})

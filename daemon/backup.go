@@ -8,9 +8,11 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -18,7 +20,6 @@ import (
 	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/apiserver/registry"
 	"skein.dev/skein/identity"
@@ -38,7 +39,7 @@ type Backup struct {
 	Created time.Time `json:"created"`
 	// Version is that of the program that wrote it.
 	Version string `json:"version"`
-	// Peers are the names of the cluster's peers.
+	// Peers are the names of the cluster's peers, sorted.
 	Peers []string `json:"peers"`
 	// Keys are the cluster's keyring and settings.
 	Keys identity.Bundle `json:"keys"`
@@ -46,12 +47,8 @@ type Backup struct {
 
 // backupServer serves backupPath.
 type backupServer struct {
-	keyring  *identity.Keyring
-	settings settings
-	store    *raftstore.Store
-	peers    func() map[member.Name]string
-	version  string
-	log      *slog.Logger
+	peer *peer
+	log  *slog.Logger
 }
 
 func (s *backupServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -59,31 +56,46 @@ func (s *backupServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "a backup is read by GET", http.StatusMethodNotAllowed)
 		return
 	}
-	if _, err := s.store.Current(r.Context()); err != nil {
+	// Without a quorum there is no backup. After the first byte it would be too late for a 503.
+	if isTheftHandled(s.peer.store.Local()) {
+		http.Error(w, errTheftHandled.Error(), http.StatusConflict)
+		return
+	}
+	if _, err := s.peer.store.Current(r.Context()); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	err := s.writeBackup(r.Context(), w)
-	if err != nil {
+	if err := s.peer.writeBackup(r.Context(), w); err != nil {
 		s.log.WarnContext(r.Context(), "a backup was cut off", "err", err)
 		panic(http.ErrAbortHandler) // the reader must not take it for whole
 	}
 }
 
-func (s *backupServer) writeBackup(ctx context.Context, w io.Writer) error {
-	keys, err := s.keyring.Bundle()
+// errTheftHandled refuses a backup that the thief might get.
+var errTheftHandled = errors.New("all keys of the mesh are being replaced after a theft: ask again when that is done")
+
+// writeBackup writes a backup of the cluster, as it is now, to w.
+func (p *peer) writeBackup(ctx context.Context, w io.Writer) error {
+	if isTheftHandled(p.store.Local()) {
+		return errTheftHandled
+	}
+	ring, err := p.keyring.shareableKeyring(p.store.Local())
 	if err != nil {
 		return err
 	}
-	keys.Settings = s.settings.encode()
-	b := Backup{Format: backupFormat, Created: time.Now().UTC().Truncate(time.Second), Version: s.version, Keys: keys}
-	for name := range s.peers() {
+	keys, err := ring.Bundle()
+	if err != nil {
+		return err
+	}
+	keys.Settings = p.record.Settings.encode()
+	b := Backup{Format: backupFormat, Created: time.Now().UTC().Truncate(time.Second), Version: p.version, Keys: keys}
+	for _, name := range slices.Sorted(maps.Keys(p.membership.addressesByName())) {
 		b.Peers = append(b.Peers, string(name))
 	}
 	if err := json.NewEncoder(w).Encode(b); err != nil {
 		return fmt.Errorf("write head of the backup: %w", err)
 	}
-	_, err = s.store.WriteSnapshot(ctx, w)
+	_, err = p.store.WriteSnapshot(ctx, w)
 	return err
 }
 
@@ -195,7 +207,7 @@ func restoreStore(c Config, r *record, incarnation string, state io.Reader) erro
 		return err
 	}
 	_, err := raftstore.Restore(raftstore.Config{Dir: dir, ServerID: r.ServerID, Name: r.Name}, incarnation, state,
-		podCIDRKeys, knownPeerKeys,
+		podCIDRKeys, knownPeerKeys, rotationPeerKeys,
 		registry.StorePrefix(v1alpha1.SchemeGroupVersion.WithResource("peers").GroupResource()),
 		registry.StorePrefix(schema.GroupResource{Resource: "nodes"}),
 	)

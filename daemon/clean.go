@@ -31,13 +31,16 @@ func EndContainers(ctx context.Context, c Config) error {
 	if strings.Trim(c.CgroupParent, "/") == "" {
 		return errors.New("cgroup parent is the root: the peer's containers cannot be told from other processes")
 	}
+	// On a disk that fails the steps for volumes may, too. All is unmounted then all the same.
+	errs := localdisk.ThawAll(c.volumesPath())
 	if err := endCgroups(ctx, c.CgroupParent); err != nil {
-		return err
+		return errors.Join(errs, err)
 	}
+	errs = errors.Join(errs, volume.ReleaseDevices(filepath.Join(c.kubeletPath(), "pods")))
 	if err := unbindAgentDirs(c, volume.UnmountBelow); err != nil {
-		return err
+		return errors.Join(errs, err)
 	}
-	return errors.Join(volume.UnmountBelow(c.StateDir), volume.UnmountBelow(c.DataDir), localdisk.DetachAll(filepath.Join(c.DataDir, volumesDir)))
+	return errors.Join(errs, volume.UnmountBelow(c.StateDir), volume.UnmountBelow(c.DataDir), localdisk.DetachAll(c.volumesPath()))
 }
 
 // endCgroups kills whatever is in a cgroup and below, in every hierarchy.
@@ -151,5 +154,5 @@ func Clean(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(n.Clean(ctx), table.Clean(ctx), network.RemoveCNIConfig(e.CNIConfDir()))
+	return errors.Join(n.Clean(ctx), table.Clean(ctx), nft.NewFilter("").Clean(ctx), network.RemoveCNIConfig(e.CNIConfDir()))
 }

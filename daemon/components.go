@@ -73,6 +73,7 @@ func keepRecord(ctx context.Context, c Config, name string, peers peerClient) er
 	}
 	p = p.DeepCopy()
 	delete(p.Annotations, joinedAt)
+	delete(p.Annotations, specBefore)
 	p.Spec.APIOnly, p.Spec.Declines, p.Spec.Addresses, p.Spec.Port = c.APIOnly(), declines, at, int32(c.Port)
 	if _, err := peers.Update(ctx, p, metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("write own record: %w", err)
@@ -81,13 +82,13 @@ func keepRecord(ctx context.Context, c Config, name string, peers peerClient) er
 }
 
 // retryUntilDone calls f until it succeeds or ctx ends.
-func (p *peer) retryUntilDone(ctx context.Context, what string, f func(context.Context) error) {
+func (n *node) retryUntilDone(ctx context.Context, what string, f func(context.Context) error) {
 	for {
 		err := f(ctx)
 		if err == nil {
 			return
 		}
-		p.log.DebugContext(ctx, "failed, trying again", "what", what, "err", err)
+		n.log.DebugContext(ctx, "failed, trying again", "what", what, "err", err)
 		if sleep.For(ctx, 200*time.Millisecond) != nil {
 			return
 		}

@@ -8,11 +8,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/yaml"
 
+	"skein.dev/skein/api/fencing"
 	"skein.dev/skein/kubelet/pressure"
 	"skein.dev/skein/link"
 	"skein.dev/skein/network"
@@ -27,6 +29,7 @@ type Config struct {
 	Kubeconfig      string           // where the administrator's kubeconfig is written
 	Addresses       []netip.Addr     // the addresses peers dial; found if empty
 	foundAddresses  bool             // they were
+	worker          bool             // it has no replica: its record says so
 	given           []string         // of FirstPeerOnly, what the configuration file names
 	Seeds           []netip.AddrPort // where peers may be that are not found where they were
 	Port            int              // the one port
@@ -35,7 +38,8 @@ type Config struct {
 	ClusterCIDRs    []netip.Prefix
 	ServiceCIDRs    []netip.Prefix
 	ClusterDomain   string
-	Overlay         string // when pods of different peers speak through a tunnel: package network
+	Overlay         string        // when pods of different peers speak through a tunnel: package network
+	FencingTime     time.Duration // how long pods that must not run twice outlive the contact with the mesh; 0: they are not ended
 	Zone, Region    string
 	Engine          Engine   // what runs pods here
 	RuntimeEndpoint string   // an external CRI socket; the embedded containerd if empty
@@ -47,6 +51,8 @@ type Config struct {
 	ImageHigh       int      // percentage of the images' disk from which on unused ones go
 	PodMaxPIDs      int64    // processes of one pod; 0: a share of what the machine can have, -1: any number
 	SeccompDefault  bool     // the runtime's profile for containers that ask for none
+	VolumesDir      string   // where pods' volumes are; below DataDir if empty
+	VolumeGroup     string   // of LVM, in which new volumes are made; they are files if empty
 	LogLevel        string
 	// AuthenticationConfig and AuthorizationConfig are upstream's files of the
 	// API server, TokenWebhookConfig a kubeconfig; each peer has its own.
@@ -68,6 +74,7 @@ func DefaultConfig() Config {
 		ServiceCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
 		ClusterDomain: "cluster.local",
 		Overlay:       string(network.OverlayAuto),
+		FencingTime:   fencing.DefaultTime,
 		Engine:        Containerd,
 		CgroupParent:  "/skein",
 		Scheduler:     true,
@@ -116,6 +123,7 @@ func (c *Config) addClusterFlags(fs *pflag.FlagSet) {
 	fs.Var(textSlice[netip.Prefix]{&c.ServiceCIDRs, netip.ParsePrefix, "cidr"}, "service-cidr", "ranges services get their addresses from (first peer only)")
 	fs.StringVar(&c.ClusterDomain, "cluster-domain", c.ClusterDomain, "domain of the cluster DNS (first peer only)")
 	fs.StringVar(&c.Overlay, "overlay", c.Overlay, "VXLAN between peers: auto where they share no subnet, always where the network drops pod addresses (AWS, Azure, OpenStack), never where it routes them (first peer only)")
+	fs.DurationVar(&c.FencingTime, "fencing-time", c.FencingTime, "how long a StatefulSet's pod runs on without contact to the mesh, before it is ended and runs elsewhere; 0: until somebody says that its machine is off (first peer only)")
 }
 
 func (c *Config) addPodFlags(fs *pflag.FlagSet) {
@@ -125,6 +133,8 @@ func (c *Config) addPodFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.EvictionHard, "eviction-hard", c.EvictionHard, `thresholds below which pods are evicted, such as "imagefs.available<15%" (default: the kubelet's)`)
 	fs.IntVar(&c.ImageHigh, "image-gc-high-threshold", c.ImageHigh, "percentage of the images' disk in use from which on unused images are removed; 100 keeps them all")
 	fs.Int64Var(&c.PodMaxPIDs, "pod-max-pids", c.PodMaxPIDs, "processes and threads that one pod may have; 0 is a quarter of what the machine can, -1 any number")
+	fs.StringVar(&c.VolumesDir, "volumes-dir", c.VolumesDir, "directory for pods' volumes, for example on a disk of their own (default: volumes in the data directory)")
+	fs.StringVar(&c.VolumeGroup, "volume-group", c.VolumeGroup, "LVM volume group in which pods' new volumes are made (default: they are files)")
 	fs.BoolVar(&c.SeccompDefault, "seccomp-default", c.SeccompDefault, "confine containers that ask for no seccomp profile by the runtime's own")
 }
 
@@ -139,7 +149,7 @@ func (c *Config) addAPIFlags(fs *pflag.FlagSet) {
 // FirstPeerOnly are the flags that say what all peers of a cluster share: they
 // count when it is made.
 func FirstPeerOnly() []string {
-	return []string{"cluster-cidr", "service-cidr", "cluster-domain", "overlay"}
+	return []string{"cluster-cidr", "service-cidr", "cluster-domain", "overlay", "fencing-time"}
 }
 
 // NoteShared remembers which of FirstPeerOnly were given: a joiner whose
@@ -176,7 +186,7 @@ func (c *Config) Complete() error {
 	if errs := validation.IsDNS1123Subdomain(c.Name); len(errs) > 0 {
 		return fmt.Errorf("name %q: %s", c.Name, errs[0])
 	}
-	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig} {
+	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.VolumesDir, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig} {
 		if *dir == "" {
 			continue // filepath.Abs would make it the working directory
 		}
@@ -207,6 +217,9 @@ func (c *Config) Complete() error {
 	}
 	if c.ImageHigh < 1 || c.ImageHigh > 100 {
 		return fmt.Errorf("image-gc-high-threshold %d: must be between 1 and 100", c.ImageHigh)
+	}
+	if c.FencingTime != 0 && c.FencingTime < fencing.MinTime {
+		return fmt.Errorf("fencing-time %v: must be 0 or at least %v, in which the mesh finds a new leader", c.FencingTime, fencing.MinTime)
 	}
 	if c.PodMaxPIDs < -1 {
 		return fmt.Errorf("pod-max-pids %d: must be a number of processes, 0 or -1", c.PodMaxPIDs)

@@ -26,7 +26,7 @@ func Create(ctx context.Context, c Config, now time.Time) (err error) {
 	if err := checkUnused(c.DataDir); err != nil {
 		return err
 	}
-	if err := errors.Join(Check(ctx, c), checkEngine(c)); err != nil {
+	if err := errors.Join(Check(ctx, c), ProbeEngine(ctx, c)); err != nil {
 		return err
 	}
 	if err := makePrivate(c.DataDir); err != nil {
@@ -59,7 +59,7 @@ func Create(ctx context.Context, c Config, now time.Time) (err error) {
 func (c Config) issueFirstPeer(keyring *identity.Keyring, now time.Time) (*record, error) {
 	r := &record{
 		Name: member.Name(c.Name), ServerID: newServerID(), First: true,
-		Settings: settings{c.ClusterCIDRs, c.ServiceCIDRs, c.ClusterDomain, c.Overlay},
+		Settings: c.sharedSettings(),
 	}
 	if !c.APIOnly() {
 		var err error
@@ -71,7 +71,7 @@ func (c Config) issueFirstPeer(keyring *identity.Keyring, now time.Time) (*recor
 	if err != nil {
 		return nil, err
 	}
-	return r, writeKubeconfig(c, keyring, certs[identity.UseAdmin])
+	return r, writeKubeconfig(c, keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin])
 }
 
 // removeUnfinished removes what a call of [Create] has made that was cut off. It fails if
@@ -102,14 +102,14 @@ func (r *record) describeMachine(c Config) identity.Machine {
 	}
 }
 
-// writeKubeconfig writes the administrator's kubeconfig for this machine. It
+// writeKubeconfig writes the kubeconfig of this machine: the administrator's, or a worker's. It
 // leads to the machine itself, so that no change of addresses makes it wrong.
-func writeKubeconfig(c Config, k *identity.Keyring, admin identity.Pair) error {
+func writeKubeconfig(c Config, ca []byte, user string, client identity.Pair) error {
 	if err := os.MkdirAll(filepath.Dir(c.Kubeconfig), 0o755); err != nil {
 		return fmt.Errorf("make directory of the kubeconfig: %w", err)
 	}
 	return identity.Kubeconfig{
-		CA: k.CAPEM(identity.Serving), User: "admin", Client: admin,
+		CA: ca, User: user, Client: client,
 		Endpoints: []identity.Endpoint{{
 			Name:   c.Name,
 			Server: "https://" + net.JoinHostPort("127.0.0.1", strconv.Itoa(c.Port)),

@@ -11,10 +11,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
 	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/api/fencing"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
@@ -50,11 +52,28 @@ type settings struct {
 	ServiceCIDRs  []netip.Prefix `json:"serviceCIDRs"`
 	ClusterDomain string         `json:"clusterDomain"`
 	Overlay       string         `json:"overlay,omitempty"`
+	// FencingTime is a duration; empty in clusters from before there was one: the default.
+	FencingTime string `json:"fencingTime,omitempty"`
+}
+
+// sharedSettings returns those of c's settings that all peers share.
+func (c Config) sharedSettings() settings {
+	return settings{c.ClusterCIDRs, c.ServiceCIDRs, c.ClusterDomain, c.Overlay, c.FencingTime.String()}
+}
+
+// fencingTime is for how long the lease of pods that must not run twice is valid.
+func (s settings) fencingTime() time.Duration {
+	d, err := time.ParseDuration(s.FencingTime)
+	if err != nil {
+		return fencing.DefaultTime
+	}
+	return d
 }
 
 // overrideFlags puts the cluster-wide settings in the place of the peer's own flags.
 func (s settings) overrideFlags(c *Config) {
 	c.ClusterCIDRs, c.ServiceCIDRs, c.ClusterDomain, c.Overlay = s.ClusterCIDRs, s.ServiceCIDRs, s.ClusterDomain, s.Overlay
+	c.FencingTime = s.fencingTime()
 }
 
 // dnsAddresses are the cluster DNS's: the tenth of each service range.
@@ -84,6 +103,8 @@ type record struct {
 	Next member.ServerID `json:"next,omitempty"`
 	// First says that this peer made the cluster and bootstraps its log.
 	First bool `json:"first,omitempty"`
+	// Worker says that this machine has no replica and no keys of the mesh.
+	Worker bool `json:"worker,omitempty"`
 	// Addresses are those that the peer last went by, if it found them itself.
 	Addresses []netip.Addr   `json:"addresses,omitempty"`
 	Settings  settings       `json:"settings"`
@@ -129,8 +150,10 @@ func (r *record) createFiles(c Config) error {
 	if c.foundAddresses {
 		r.Addresses = c.Addresses
 	}
-	if err := raftstore.Create(filepath.Join(c.DataDir, raftDir), r.ServerID); err != nil {
-		return err
+	if !r.Worker {
+		if err := raftstore.Create(filepath.Join(c.DataDir, raftDir), r.ServerID); err != nil {
+			return err
+		}
 	}
 	if err := c.Save(); err != nil {
 		return err
@@ -208,6 +231,7 @@ func (s settings) encode() map[string]string {
 		"service-cidr":   textSlice[netip.Prefix]{values: &s.ServiceCIDRs}.String(),
 		"cluster-domain": s.ClusterDomain,
 		"overlay":        s.Overlay,
+		"fencing-time":   s.fencingTime().String(),
 	}
 }
 
@@ -221,6 +245,6 @@ func decodeSettings(m map[string]string) (s settings, err error) {
 			*into = append(*into, p)
 		}
 	}
-	s.ClusterDomain, s.Overlay = m["cluster-domain"], m["overlay"]
+	s.ClusterDomain, s.Overlay, s.FencingTime = m["cluster-domain"], m["overlay"], m["fencing-time"]
 	return s, nil
 }

@@ -50,8 +50,11 @@ func TestAnEmptyReplicaIsNotTakenForTheTruth(t *testing.T) {
 			}
 			synctest.Test(t, func(t *testing.T) {
 				p := &peer{
-					Config: Config{StateDir: dir}, record: &record{Name: "p1"}, log: slog.New(slog.DiscardHandler),
-					store: openBlankStore(t), replicaWasEmpty: blank, informers: informers.NewSharedInformerFactory(fake.NewClientset(), 0),
+					node: node{
+						Config: Config{StateDir: dir}, record: &record{Name: "p1"}, log: slog.New(slog.DiscardHandler),
+						informers: informers.NewSharedInformerFactory(fake.NewClientset(), 0),
+					},
+					store: openBlankStore(t), replicaWasEmpty: blank,
 				}
 				core := p.informers.Core().V1()
 				core.Pods().Informer()

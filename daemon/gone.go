@@ -108,18 +108,25 @@ func (p *peer) followMembership(ctx context.Context) error {
 		var again <-chan time.Time
 		leaderless := p.store.Status().Leader == ""
 		if missing := p.missesPeers(); leaderless || missing {
-			if p.findRecoveredMesh(ctx) != nil {
+			if p.findRecoveredMesh(ctx, p.pool.Peers()) != nil {
 				return errSuperseded
 			}
 			again = time.After(askAgainForMissing)
 		}
 		if leaderless {
+			removed, err := p.catchUpKeys(ctx, p.useKeyring)
+			if err != nil {
+				return err
+			}
+			if removed {
+				return errRemoved
+			}
 			switch p.findStanding(ctx, asOfNow) {
 			case standingRemoved:
 				return errRemoved
 			case standingForgotten:
 				return errForgotten
-			case standingRecorded, standingUnclear:
+			case standingRecorded, standingUnclear, standingWorker:
 			}
 			// Not at once when another peer appears: the API server may still be starting, and
 			// ends the process if it has to stop then.
@@ -145,19 +152,19 @@ const (
 // endRemovedPeer ends the pods of this peer, which the others have removed and which run
 // elsewhere now, writes that down, and returns why the daemon does not start again.
 // In this order: a daemon that is killed in between finds out once more.
-func (p *peer) endRemovedPeer(ctx context.Context) error {
+func (n *node) endRemovedPeer(ctx context.Context) error {
 	f := &Farewell{Since: time.Now(), Removed: true}
-	if !p.APIOnly() {
+	if !n.APIOnly() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endWithin)
 		defer cancel()
-		if err := endCgroups(ctx, filepath.Join(p.CgroupParent, "kubepods")); err != nil {
+		if err := endCgroups(ctx, filepath.Join(n.CgroupParent, "kubepods")); err != nil {
 			return fmt.Errorf("end the pods of a peer that was removed: %w", err)
 		}
 	}
-	if err := f.write(p.DataDir); err != nil {
-		p.log.WarnContext(ctx, "the next start has to ask again whether this is a peer", "err", err)
+	if err := f.write(n.DataDir); err != nil {
+		n.log.WarnContext(ctx, "the next start has to ask again whether this is a peer", "err", err)
 	}
-	return f.explainGone(p.record.Name)
+	return f.explainGone(n.record.Name)
 }
 
 // membershipWithin bounds one question to the others whether this is a peer.
@@ -178,6 +185,7 @@ const (
 	standingRecorded  standing = "recorded"
 	standingRemoved   standing = "removed"
 	standingForgotten standing = "forgotten" // it was never recorded, as far as the mesh remembers
+	standingWorker    standing = "worker"    // it is on record as the worker that it was to become
 )
 
 // findStanding asks all other peers whether this one is on record. The first answer
@@ -218,10 +226,22 @@ func (p *peer) askStanding(ctx context.Context, other identity.PeerAddress, ids 
 			return standingRecorded
 		}
 		if revision == asOfNow && len(all.Items) > 0 {
+			if p.isToBeWorker(all.Items) {
+				return standingWorker
+			}
 			return p.askIfForgotten(ctx, cfg)
 		}
 	}
 	return standingUnclear
+}
+
+// isToBeWorker reports whether this peer is among known as a worker that has not started yet.
+func (p *peer) isToBeWorker(known []v1alpha1.Peer) bool {
+	fingerprint, err := p.ownFingerprint()
+	return err == nil && slices.ContainsFunc(known, func(one v1alpha1.Peer) bool {
+		return one.Name == string(p.record.Name) && one.Spec.Fingerprint == fingerprint &&
+			one.Spec.Class == v1alpha1.Worker && one.Annotations[specBefore] != ""
+	})
 }
 
 // askIfForgotten tells a peer that was removed from one that the mesh has forgotten.
@@ -231,7 +251,7 @@ func (p *peer) askIfForgotten(ctx context.Context, cfg *rest.Config) standing {
 	if err == nil {
 		err = callReadmit(ctx, cfg, http.MethodGet, fingerprint, nil, &reply)
 	}
-	own := p.keyring.Cluster
+	own := p.keyring.Load().Cluster
 	switch {
 	case err != nil:
 		return standingUnclear

@@ -6,6 +6,7 @@ import (
 	"net"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/engine"
 	"skein.dev/skein/kubelet/images"
 	"skein.dev/skein/link"
@@ -13,7 +14,7 @@ import (
 
 // servedProtocols returns the peer protocols of the one port.
 func (p *peer) servedProtocols() []link.Protocol {
-	all := []link.Protocol{link.Raft, link.Peer, link.Gossip}
+	all := []link.Protocol{link.Raft, link.Peer, link.Gossip, link.Program, link.Lease, link.Keys}
 	if !p.APIOnly() {
 		all = append(all, link.Images)
 	}
@@ -29,19 +30,24 @@ func (p *peer) makeExchange() error {
 	p.exchange, err = engine.NewExchange(engine.ExchangeConfig{
 		Engine: p.engine, Listener: p.port.Listener(link.Images), Log: p.log.With("component", "images"),
 		Peers: func() []string { return p.membership.listImagePeers(p.record.Name) },
-		Dial: func(ctx context.Context, peer string) (net.Conn, error) {
-			address, id, err := p.membership.locatePeer(peer)
-			if err != nil {
-				return nil, err
-			}
-			conn, err := l.dialer.Dial(ctx, address, link.Images, id)
-			if err != nil {
-				return nil, err
-			}
-			return conn, nil
-		},
+		Dial:  p.dialByName(l, link.Images),
 	})
 	return err
+}
+
+// dialByName returns what connects to a protocol of the peer of a name.
+func (p *peer) dialByName(l *peerDialer, proto link.Protocol) func(context.Context, string) (net.Conn, error) {
+	return func(ctx context.Context, peer string) (net.Conn, error) {
+		address, id, err := p.membership.locatePeer(peer)
+		if err != nil {
+			return nil, err
+		}
+		conn, err := l.dialer.Dial(ctx, address, proto, id)
+		if err != nil {
+			return nil, err
+		}
+		return conn, nil
+	}
 }
 
 // listImagePeers returns the names of the peers but self that run containers and answer.
@@ -49,7 +55,7 @@ func (m *membership) listImagePeers(self member.Name) []string {
 	seen := m.seenByGossip()
 	var names []string
 	for _, p := range m.listPeers() {
-		if !p.Spec.APIOnly && p.Name != string(self) && seen[member.ServerID(p.Spec.ServerID)].State == member.Alive {
+		if !p.Spec.APIOnly && p.Spec.Class != v1alpha1.Worker && p.Name != string(self) && seen[member.ServerID(p.Spec.ServerID)].State == member.Alive {
 			names = append(names, p.Name)
 		}
 	}

@@ -30,11 +30,12 @@ type joinAttempt struct {
 	resumed bool // it was made by an earlier call
 }
 
-// findAttempt returns the attempt that was begun in dataDir, or another one.
-func findAttempt(dataDir string) (*joinAttempt, error) {
+// findAttempt returns the attempt that was begun in dataDir to join as a worker, or as a full
+// peer, or another one.
+func findAttempt(dataDir string, worker bool) (*joinAttempt, error) {
 	a := &joinAttempt{path: filepath.Join(dataDir, attemptFile)}
 	raw, err := os.ReadFile(a.path)
-	if err == nil && json.Unmarshal(raw, a) == nil && a.ServerID != "" {
+	if err == nil && json.Unmarshal(raw, a) == nil && a.ServerID != "" && identity.IsWorkerRequest(a.Keys) == worker {
 		a.resumed = true
 		return a, nil
 	}
@@ -42,7 +43,11 @@ func findAttempt(dataDir string) (*joinAttempt, error) {
 		return nil, fmt.Errorf("read the earlier attempt to join: %w", err)
 	}
 	a.ServerID = newServerID()
-	a.Keys, err = identity.JoinKeys()
+	if worker {
+		a.Keys, err = identity.NewWorkerKey()
+	} else {
+		a.Keys, err = identity.JoinKeys()
+	}
 	return a, err
 }
 

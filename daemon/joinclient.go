@@ -19,6 +19,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/link"
+	"skein.dev/skein/raftstore/fsm"
 )
 
 // Invitation names a peer of the mesh to join, and the join token.
@@ -69,23 +70,15 @@ type joiner struct {
 	token identity.Token
 	at    netip.AddrPort // the peer that it asks
 	say   func(string)
+	key   []byte // by which the mesh knows the machine; nil: it is new there
 }
 
 func (j *joiner) join(ctx context.Context, now time.Time) (err error) {
-	attempt, err := findAttempt(j.DataDir)
+	attempt, req, err := j.makeRequest()
 	if err != nil {
 		return err
 	}
-	r := &record{Name: member.Name(j.Name), ServerID: attempt.ServerID}
-	requests, err := identity.Requests(r.Name, attempt.Keys)
-	if err != nil {
-		return err
-	}
-	req := identity.JoinRequest{
-		Name: r.Name, ServerID: r.ServerID, Addresses: j.Addresses,
-		Port: int32(j.Port), Zone: j.Zone, Requests: requests,
-		APIOnly: j.APIOnly(), Declines: j.declinedRoles(),
-	}
+	r := &record{Name: req.Name, ServerID: req.ServerID}
 	if err := j.checkBeforehand(ctx, req); err != nil {
 		return err
 	}
@@ -107,7 +100,38 @@ func (j *joiner) join(ctx context.Context, now time.Time) (err error) {
 			err = errors.Join(err, os.RemoveAll(string(j.keyringDir())))
 		}
 	}()
+	if reply.Worker != nil {
+		return r.storeWorker(j.Config, *reply.Worker, attempt.Keys)
+	}
 	return r.storeBundle(j.Config, reply.Bundle, attempt.Keys, now)
+}
+
+// makeRequest returns the request to join, and the attempt that has its keys.
+func (j *joiner) makeRequest() (*joinAttempt, identity.JoinRequest, error) {
+	req := identity.JoinRequest{
+		Name: member.Name(j.Name), Addresses: j.Addresses, Port: int32(j.Port), Zone: j.Zone,
+		APIOnly: j.APIOnly(), Declines: j.declinedRoles(), FeatureLevel: fsm.MaxLevel,
+	}
+	attempt, err := findAttempt(j.DataDir, j.token.Worker)
+	if err != nil {
+		return nil, req, err
+	}
+	if j.key != nil {
+		attempt.Keys[ownUse(j.token.Worker)] = j.key
+	}
+	req.ServerID = attempt.ServerID
+	req.Requests, err = identity.Requests(req.Name, attempt.Keys)
+	return attempt, req, err
+}
+
+// askAdmission returns why the mesh would not admit the machine. Neither side changes anything.
+func (j *joiner) askAdmission(ctx context.Context) error {
+	_, req, err := j.makeRequest()
+	if err != nil {
+		return err
+	}
+	req.Callback = &identity.Callback{} // its ports are in use
+	return j.postJoin(ctx, req, &identity.JoinCheck{})
 }
 
 func (j *joiner) postJoin(ctx context.Context, req identity.JoinRequest, out any) error {
@@ -120,7 +144,7 @@ func (j *joiner) postJoin(ctx context.Context, req identity.JoinRequest, out any
 func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) error {
 	held, m := lookAtMachine(ctx, j.Config)
 	defer held.close()
-	if err := errors.Join(judgeMachine(j.Config, m), checkEngine(j.Config)); err != nil {
+	if err := errors.Join(judgeMachine(j.Config, m), ProbeEngine(ctx, j.Config)); err != nil {
 		return err
 	}
 	called := held.answerCalls()
@@ -130,6 +154,9 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 	if err := j.postJoin(ctx, req, &check); err != nil {
 		if bad, ok := errors.AsType[x509.CertificateInvalidError](err); ok && bad.Reason == x509.Expired {
 			return hint.Add(fmt.Errorf("the clock of this machine says %s, and the mesh's certificate is not valid then", asked.Format(time.RFC1123)), "set it (`timedatectl set-ntp true`, `date`)")
+		}
+		if errors.Is(err, link.ErrPin) {
+			return hint.Add(err, "`skein token create` there prints one for that cluster")
 		}
 		return err
 	}
@@ -183,7 +210,7 @@ func (j *joiner) judgeSettings(mesh map[string]string) error {
 		return err
 	}
 	theirs := s.encode()
-	ours := settings{j.ClusterCIDRs, j.ServiceCIDRs, j.ClusterDomain, j.Overlay}.encode()
+	ours := j.sharedSettings().encode()
 	for _, name := range FirstPeerOnly() {
 		if slices.Contains(j.given, name) && ours[name] != theirs[name] {
 			return hint.Add(fmt.Errorf("%s %s: the mesh has %s", name, ours[name], theirs[name]), "leave it out of the configuration file: the new peer is told")
@@ -270,7 +297,7 @@ func (r *record) storeBundle(c Config, b identity.Bundle, keys map[identity.Use]
 	if err != nil {
 		return err
 	}
-	if err := writeKubeconfig(c, keyring, certs[identity.UseAdmin]); err != nil {
+	if err := writeKubeconfig(c, keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin]); err != nil {
 		return err
 	}
 	return r.createFiles(c)

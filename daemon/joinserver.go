@@ -42,9 +42,10 @@ const (
 // and its record, and only then signs.
 type joinServer struct {
 	self     member.Name
-	keyring  *identity.Keyring
+	keyring  *liveKeyring
 	settings settings
 	store    store.Store
+	level    func() uint32 // the feature level that the mesh uses
 	tokens   *joinTokens
 	client   kubernetes.Interface // for events
 	peers    peerClient
@@ -103,6 +104,9 @@ func (s *joinServer) serveJoin(w http.ResponseWriter, r *http.Request) (any, err
 	if err != nil {
 		return nil, &refusal{code: http.StatusBadRequest, message: "join request is malformed: " + err.Error()}
 	}
+	if isTheftHandled(s.store.Local()) {
+		return nil, &refusal{code: http.StatusServiceUnavailable, message: "all keys of the mesh are being replaced after a theft", hint: "make a new token when that is done"}
+	}
 	if req.Callback != nil {
 		return s.checkJoiner(r.Context(), req, token, r.RemoteAddr)
 	}
@@ -116,7 +120,7 @@ func (s *joinServer) checkToken(r *http.Request) (identity.Token, error) {
 	if err != nil {
 		return token, &refusal{code: http.StatusUnauthorized, message: err.Error()}
 	}
-	if err := s.keyring.CheckCluster(token); err != nil {
+	if err := s.keyring.Load().CheckCluster(token); err != nil {
 		return token, &refusal{code: http.StatusUnauthorized, message: err.Error()}
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), joinRead)
@@ -147,16 +151,47 @@ func (s *joinServer) checkAdmission(ctx context.Context, req identity.JoinReques
 	if err == nil {
 		_, err = record.Admit(by)
 	}
+	if err == nil && record.HasAdmitted(by) {
+		err = s.checkNotRemoved(ctx, by)
+	}
 	if err != nil {
 		return by, refuseToken(err)
+	}
+	if knows := max(req.FeatureLevel, 1); knows < s.level() {
+		return by, &refusal{
+			code:    http.StatusPreconditionFailed,
+			message: fmt.Sprintf("the program of %s is too old: the mesh uses feature level %d, and it knows only %d", req.Name, s.level(), knows),
+			hint:    "install the version that `skein status` shows there",
+		}
+	}
+	if err := checkClass(req, record.Worker, by.From); err != nil {
+		return by, err
 	}
 	if err := errors.Join(checkJoinRequest(req), s.settings.checkReach(req.Addresses, by.From)); err != nil {
 		return by, &refusal{code: http.StatusBadRequest, message: err.Error()}
 	}
-	if err := s.checkName(req, known); err != nil {
+	if identity.IsWorkerRequest(req.Requests) {
+		return by, s.checkWorkerIdentity(ctx, req, by, known)
+	}
+	if err := s.checkName(req, by, known); err != nil {
 		return by, err
 	}
 	return by, s.checkAddresses(req, known)
+}
+
+// checkNotRemoved refuses a machine that was on record and is no more. It was admitted with its
+// token before, and may ask again at no cost, but only for a reply that was lost: else whoever was
+// removed would come back with a token that has no uses left.
+func (s *joinServer) checkNotRemoved(ctx context.Context, by identity.Joiner) error {
+	known, err := knowsPeer(ctx, s.store, by.Fingerprint)
+	if err != nil || !known {
+		return err
+	}
+	is, err := isOnRecord(ctx, s.peers, by.Fingerprint)
+	if err == nil && !is {
+		return fmt.Errorf("%w by %s, which was removed from the mesh since", identity.ErrTokenUsed, by.Name)
+	}
+	return err
 }
 
 func refuseToken(err error) error {
@@ -219,45 +254,75 @@ func (s *joinServer) admitJoiner(ctx context.Context, req identity.JoinRequest, 
 	if err := s.tokens.spendUse(ctx, token, by); err != nil { // spends one use
 		return nil, refuseToken(err)
 	}
+	if identity.IsWorkerRequest(req.Requests) {
+		return s.admitWorker(ctx, req, by, token.ID, known.Items)
+	}
 	m := identity.Machine{
 		Name: req.Name, ServerID: req.ServerID, Addresses: req.Addresses,
 		ServiceIPs: s.settings.apiAddresses(), Domain: s.settings.ClusterDomain,
 	}
-	chains, err := s.keyring.SignJoin(m, req.Requests, time.Now())
+	chains, err := s.keyring.Load().SignJoin(m, req.Requests, time.Now())
 	if err != nil {
 		return nil, &refusal{code: http.StatusBadRequest, message: err.Error()}
 	}
+	peer, err := s.recordJoiner(ctx, req, by, known.Items)
+	if err != nil {
+		return nil, err
+	}
+	keys, err := s.keyring.shareableKeyring(s.store.Local())
+	if err != nil {
+		return nil, err
+	}
+	bundle, err := keys.Bundle()
+	if err != nil {
+		return nil, err
+	}
+	bundle.Certificates = chains
+	bundle.Settings, bundle.Peers = s.settingsFor(peer), listFullPeers(known.Items, peer.Name)
+	s.announceJoin(ctx, peer, token.ID, by)
+	return &identity.JoinReply{Bundle: bundle}, nil
+}
+
+// recordJoiner gives an admitted machine its range of pod addresses and puts it on record.
+func (s *joinServer) recordJoiner(ctx context.Context, req identity.JoinRequest, by identity.Joiner, known []v1alpha1.Peer) (*v1alpha1.Peer, error) {
 	var ranges []netip.Prefix
+	var err error
 	if !req.APIOnly {
 		if ranges, err = claimPodCIDRs(ctx, s.store, s.settings.ClusterCIDRs, req.Name); err != nil {
 			return nil, err
 		}
 	}
-	peer := newPeer(req.Name, v1alpha1.PeerSpec{
+	spec := v1alpha1.PeerSpec{
 		ServerID: string(req.ServerID), Class: v1alpha1.Full, Addresses: formatAll(req.Addresses), Port: req.Port,
 		Fingerprint: by.Fingerprint, Zone: req.Zone, PodCIDRs: formatAll(ranges), APIOnly: req.APIOnly, Declines: roleNames(req.Declines),
-	})
+	}
+	if identity.IsWorkerRequest(req.Requests) {
+		spec.Class = v1alpha1.Worker
+	}
+	peer := newPeer(req.Name, spec)
 	peer.Annotations = map[string]string{joinedAt: time.Now().UTC().Format(time.RFC3339)}
-	if err := s.writePeer(ctx, peer, known.Items); err != nil {
+	if err := s.writePeer(ctx, peer, known); err != nil {
 		return nil, err
 	}
-	if err := rememberPeer(ctx, s.store, req.Name, by.Fingerprint); err != nil {
-		return nil, err
-	}
-	bundle, err := s.keyring.Bundle()
-	if err != nil {
-		return nil, err
-	}
-	bundle.Certificates = chains
-	bundle.Settings = s.settings.encode()
-	bundle.Settings[podCIDRSetting] = strings.Join(formatAll(ranges), ",")
-	for _, p := range known.Items {
-		if p.Name != string(req.Name) {
-			bundle.Peers = append(bundle.Peers, addressOf(p))
+	return peer, rememberPeer(ctx, s.store, req.Name, by.Fingerprint)
+}
+
+// settingsFor returns the cluster-wide settings and the peer's own range of pod addresses.
+func (s *joinServer) settingsFor(p *v1alpha1.Peer) map[string]string {
+	all := s.settings.encode()
+	all[podCIDRSetting] = strings.Join(p.Spec.PodCIDRs, ",")
+	return all
+}
+
+// listFullPeers returns where the full peers but the named one are.
+func listFullPeers(known []v1alpha1.Peer, but string) []identity.PeerAddress {
+	var out []identity.PeerAddress
+	for _, p := range known {
+		if p.Name != but && p.Spec.Class != v1alpha1.Worker {
+			out = append(out, addressOf(p))
 		}
 	}
-	s.announceJoin(ctx, peer, token.ID, by)
-	return &identity.JoinReply{Bundle: bundle}, nil
+	return out
 }
 
 // foundedWithin bounds the wait for the first peer's own record in a new cluster.
@@ -290,10 +355,11 @@ const joinedAt = "mesh.skein.dev/joined-at"
 // can be given to another one.
 const joinGrace = 2 * time.Minute
 
-// checkName lets a name be taken again only from a peer that is dead or gone.
-func (s *joinServer) checkName(req identity.JoinRequest, known []v1alpha1.Peer) error {
+// checkName lets a name be taken again only from a peer that is dead or gone, or by the machine
+// that has it: a worker that becomes a full peer has the key that is on record.
+func (s *joinServer) checkName(req identity.JoinRequest, by identity.Joiner, known []v1alpha1.Peer) error {
 	i := slices.IndexFunc(known, func(p v1alpha1.Peer) bool { return p.Name == string(req.Name) })
-	if i < 0 || known[i].Spec.ServerID == string(req.ServerID) || s.isGone(known[i]) {
+	if i < 0 || known[i].Spec.ServerID == string(req.ServerID) || known[i].Spec.Fingerprint == by.Fingerprint || s.isGone(known[i]) {
 		return nil
 	}
 	return refuseName(string(req.Name))
@@ -356,6 +422,9 @@ func (s *joinServer) writePeer(ctx context.Context, p *v1alpha1.Peer, known []v1
 				return refuseName(p.Name)
 			}
 			p.ResourceVersion = old.ResourceVersion
+			if err := noteSpecBefore(p, old); err != nil {
+				return err
+			}
 			_, err = s.peers.Update(ctx, p, metav1.UpdateOptions{})
 		}
 	}

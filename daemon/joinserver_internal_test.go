@@ -49,7 +49,7 @@ func newJoinServer(tb testing.TB) *joinServer {
 	}
 	s := memstore.New()
 	return &joinServer{
-		self: "first", keyring: keyring, store: s, tokens: &joinTokens{keyring: keyring, store: s},
+		self: "first", keyring: newLiveKeyring(keyring), store: s, level: func() uint32 { return 1 }, tokens: &joinTokens{keyring: newLiveKeyring(keyring), store: s},
 		client: api.Admin, peers: peers, members: &membertest.View{}, slots: make(chan struct{}, maxJoins), log: slog.New(slog.DiscardHandler),
 		settings: settings{
 			ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.42.0.0/16")}, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
@@ -110,9 +110,26 @@ func askFrom(tb testing.TB, from string, s *joinServer, token identity.Token, re
 	return w
 }
 
+func TestAProgramThatIsTooOldForTheMeshIsNotAdmitted(t *testing.T) {
+	s := newJoinServer(t)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.level = func() uint32 { return 2 }
+	req := joinAs(t, "old")
+	if w := ask(t, s, token, req); w.Code != http.StatusPreconditionFailed || !strings.Contains(w.Body.String(), "the program of old is too old") {
+		t.Errorf("got %d %s", w.Code, w.Body)
+	}
+	req.FeatureLevel = 2
+	if w := ask(t, s, token, req); w.Code != http.StatusOK {
+		t.Errorf("a program that knows the level is refused: %d %s", w.Code, w.Body)
+	}
+}
+
 func TestATokenForOneMachineAdmitsOneHoweverManyAsk(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +176,7 @@ func TestATokenForOneMachineAdmitsOneHoweverManyAsk(t *testing.T) {
 
 func TestARefusedNameDoesNotSpendTheToken(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 2, time.Hour)
+	token, err := s.tokens.createToken(t.Context(), 2, time.Hour, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +195,7 @@ func TestARefusedNameDoesNotSpendTheToken(t *testing.T) {
 
 func TestNothingThatTheMeshKeepsOpensIt(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 3, time.Hour)
+	token, err := s.tokens.createToken(t.Context(), 3, time.Hour, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -202,7 +219,7 @@ func TestNothingThatTheMeshKeepsOpensIt(t *testing.T) {
 func serveJoins(t *testing.T, s *joinServer, handle http.HandlerFunc) string {
 	t.Helper()
 	at := httptest.NewUnstartedServer(handle)
-	pair, err := s.keyring.Issue(identity.UseAPIServer, identity.Machine{Name: "first", ServerID: "1", Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}}, time.Now())
+	pair, err := s.keyring.Load().Issue(identity.UseAPIServer, identity.Machine{Name: "first", ServerID: "1", Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -220,7 +237,7 @@ func serveJoins(t *testing.T, s *joinServer, handle http.HandlerFunc) string {
 // has spent the token.
 func TestAJoinWhoseAnswerWasLostCanBeRepeated(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -244,7 +261,7 @@ func TestAJoinWhoseAnswerWasLostCanBeRepeated(t *testing.T) {
 	if err := join(t.Context()); err == nil {
 		t.Fatal("a join whose answer was lost succeeded")
 	}
-	if err := c.keyringDir().Create(s.keyring); err != nil { // as one that is killed while it stores the answer
+	if err := c.keyringDir().Create(s.keyring.Load()); err != nil { // as one that is killed while it stores the answer
 		t.Fatal(err)
 	}
 	if err := join(t.Context()); err != nil {

@@ -22,7 +22,7 @@ func TestOfTwoMachinesWithOneNameOneIsAdmitted(t *testing.T) {
 	var all sync.WaitGroup
 	errs := make([]error, 2)
 	for i := range errs {
-		twin, token := apiOnly(t, "debian"), first.token()
+		twin, token := apiOnly(t, "debian"), first.token(false)
 		if err := twin.config.Complete(); err != nil {
 			t.Fatal(err)
 		}
@@ -34,7 +34,7 @@ func TestOfTwoMachinesWithOneNameOneIsAdmitted(t *testing.T) {
 	if (errs[0] == nil) == (errs[1] == nil) {
 		t.Fatalf("got %v and %v, want one admitted", errs[0], errs[1])
 	}
-	late, token := apiOnly(t, "debian"), first.token()
+	late, token := apiOnly(t, "debian"), first.token(false)
 	if err := late.config.Complete(); err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ const (
 
 // joinTokens keeps the records of join tokens in the store.
 type joinTokens struct {
-	keyring *identity.Keyring
+	keyring *liveKeyring
 	store   store.Store
 	at      string // where machines that join reach this peer
 }
@@ -35,12 +35,14 @@ type joinTokens struct {
 // errNoToken says that there is no token of an ID.
 var errNoToken = errors.New("there is no such token")
 
-// create makes a token for so many machines that is good for ttl.
-func (t *joinTokens) createToken(ctx context.Context, uses int, ttl time.Duration) (identity.Token, error) {
-	token, err := t.keyring.NewToken()
+// createToken makes a token for so many machines that is good for ttl. They join as workers
+// if worker is set, else as full peers.
+func (t *joinTokens) createToken(ctx context.Context, uses int, ttl time.Duration, worker bool) (identity.Token, error) {
+	token, err := t.keyring.Load().NewToken()
 	if err != nil {
 		return token, err
 	}
+	token.Worker = worker
 	held, err := t.writeRecord(ctx, 0, token.Record(uses, ttl, time.Now()))
 	if err == nil && !held {
 		err = errors.New("another token has its id") // one in two thousand million
@@ -149,7 +151,7 @@ func (t *joinTokens) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		var token identity.Token
-		token, err = t.createToken(r.Context(), uses, ttl)
+		token, err = t.createToken(r.Context(), uses, ttl, r.URL.Query().Get("worker") == "true")
 		answer = identity.NewTokenReply{Token: token.String(), Address: t.at}
 	case http.MethodDelete:
 		if err = t.revokeToken(r.Context(), r.URL.Query().Get("id")); err == nil {

@@ -18,24 +18,24 @@ const guardCheck = 30 * time.Second
 
 // keepGuard starts the guard again if it was killed. The new one adopts this daemon and
 // containerd. Without a guard nobody would start them after a crash.
-func (p *peer) keepGuard(ctx context.Context) error {
-	config := filepath.Join(p.StateDir, GuardFile)
+func (n *node) keepGuard(ctx context.Context) error {
+	config := filepath.Join(n.StateDir, GuardFile)
 	if _, err := os.Stat(config); errors.Is(err, fs.ErrNotExist) {
 		<-ctx.Done() // this daemon was started without one
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("look for the guard's configuration: %w", err)
 	}
-	e, err := newEngine(p.Config, "", nil)
+	e, err := newEngine(n.Config, "", nil)
 	if err != nil {
 		return err
 	}
-	return guard.Keep(ctx, p.StateDir, guardCheck, func() error {
-		cmd, err := guard.Start(filepath.Join(e.ProgramsDir(), programs.Guard), config, filepath.Join(p.DataDir, GuardLog))
+	return guard.Keep(ctx, n.StateDir, guardCheck, func() error {
+		cmd, err := guard.Start(filepath.Join(e.ProgramsDir(), programs.Guard), config, filepath.Join(n.DataDir, GuardLog))
 		if err != nil {
 			return err
 		}
-		p.log.WarnContext(ctx, "the guard had ended and was started again", "pid", cmd.Process.Pid)
+		n.log.WarnContext(ctx, "the guard had ended and was started again", "pid", cmd.Process.Pid)
 		go func() { _ = cmd.Wait() }() // it outlives this daemon, or is reaped
 		return nil
 	})

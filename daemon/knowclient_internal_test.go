@@ -14,7 +14,7 @@ import (
 
 func TestOnlyAdministratorsKeepConnectionsWithoutABound(t *testing.T) {
 	for group, kept := range map[string]bool{user.SystemPrivilegedGroup: true, user.AllAuthenticated: false} {
-		p := &peer{clients: link.NewClients(1, 4)} // two known connections a user
+		p := &peer{node: node{clients: link.NewClients(1, 4)}} // two known connections a user
 		l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)

@@ -54,12 +54,15 @@ func (s *Surroundings) Leave(ctx context.Context, c Config, force bool, say func
 	if err := s.CanLeave(); err != nil {
 		return err
 	}
+	if c.worker {
+		return leaveAsWorker(ctx, c, force, say)
+	}
 	l, err := newLeaving(s.helpers, s.Name, s.Here != nil)
 	if err != nil {
 		return err
 	}
 	l.ignoreBudgets, l.say, l.keep = force, say, keepIn(c.DataDir)
-	release, err := lockLeave(c.StateDir)
+	release, err := waitForLeaveLock(ctx, c.StateDir)
 	if err != nil {
 		return err
 	}

@@ -83,11 +83,11 @@ func keepIn(dataDir string) progressKeeper {
 	}
 }
 
-// errLeaving says that another process takes the peer out of the mesh.
-var errLeaving = errors.New("another `skein leave` or `skein reset` is at work")
+// errLeaving says that another process takes the peer out of the mesh, or changes its class.
+var errLeaving = errors.New("another `skein leave`, `reset`, `promote` or `demote` is at work")
 
-// lockLeave makes this process the one that takes the peer out of the mesh, until
-// release is called or the process ends.
+// lockLeave makes this process the one that takes the peer out of the mesh, or changes its class,
+// until release is called or the process ends.
 func lockLeave(stateDir string) (release func(), err error) {
 	if err := makePrivate(stateDir); err != nil {
 		return nil, err
@@ -104,6 +104,23 @@ func lockLeave(stateDir string) (release func(), err error) {
 		return nil, fmt.Errorf("lock %s: %w", f.Name(), err)
 	}
 	return func() { _ = f.Close() }, nil
+}
+
+// undoneSoon is how long a leave waits for another one to end. The daemon undoes one that was cut
+// off in less, if the mesh is well.
+const undoneSoon = 5 * time.Second
+
+// waitForLeaveLock is lockLeave for whoever says `skein leave` again after Ctrl-C, while the daemon
+// undoes what the first one has begun.
+func waitForLeaveLock(ctx context.Context, stateDir string) (release func(), err error) {
+	ctx, cancel := context.WithTimeout(ctx, undoneSoon)
+	defer cancel()
+	for {
+		release, err = lockLeave(stateDir)
+		if !errors.Is(err, errLeaving) || sleep.For(ctx, 100*time.Millisecond) != nil {
+			return release, err
+		}
+	}
 }
 
 // followLeave ends a `skein leave` that was cut off, by a signal, a power cut or the

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -41,10 +42,17 @@ type membership struct {
 	// now, "" if there is none, and fails if that cannot be found out.
 	readFingerprint func(member.ServerID) (string, error)
 
+	// isNewKey reports whether a certificate shows the new key of a peer, before that is on
+	// record.
+	isNewKey func(*x509.Certificate) bool
+
 	wasRecorded atomic.Bool // this peer has been on record since it started
 
 	knownFingerprints  atomic.Pointer[map[member.ServerID]string] // fingerprints on record
 	formerFingerprints sync.Map                                   // fingerprints that were on record
+	// workerKeys has a channel for each worker on record, by its key's fingerprint. It is closed
+	// when the record has gone.
+	workerKeys atomic.Pointer[map[string]chan struct{}]
 }
 
 // Run follows records and gossip until ctx ends.
@@ -100,6 +108,9 @@ func (m *membership) releaseRanges(ctx context.Context, gone any) {
 	if err := releasePodCIDRs(ctx, m.store, member.Name(p.Name)); err != nil {
 		m.log.WarnContext(ctx, "pod ranges of a peer that left were not released", "peer", p.Name, "err", err)
 	}
+	if err := (losses{m.store}).forgetLoss(ctx, member.Name(p.Name)); err != nil {
+		m.log.WarnContext(ctx, "the record that a peer was lost stays, though it left", "peer", p.Name, "err", err)
+	}
 }
 
 // publishRecords passes the current peers to all components, which compare by themselves. It
@@ -109,25 +120,25 @@ func (m *membership) publishRecords(ctx context.Context) bool {
 	if len(peers) == 0 {
 		return true // a joiner's replica is still empty: what it was told at joining holds
 	}
-	forgot := m.saveRecords(peers)
-	if forgot != nil {
-		m.log.DebugContext(ctx, "addresses of the other peers were not saved yet", "err", forgot)
-	}
 	seen := m.seenByGossip()
-	fingerprints := map[member.ServerID]string{}
+	fingerprints, workers := map[member.ServerID]string{}, []string{}
 	var voters []raftstore.Member
 	var talkers []gossip.Member
 	var hosts []network.Peer
 	for _, p := range peers {
-		id, name := member.ServerID(p.Spec.ServerID), member.Name(p.Name)
-		fingerprints[id] = p.Spec.Fingerprint
-		voters = append(voters, raftstore.Member{
-			ServerID: id, Name: name, Address: dialAddress(p, seen[id]), Zone: p.Spec.Zone,
-			Dead: seen[id].State == member.Dead, Leaving: p.Spec.Leaving, Declines: rolesOf(p),
-		})
+		id, name, worker := member.ServerID(p.Spec.ServerID), member.Name(p.Name), p.Spec.Class == v1alpha1.Worker
+		if worker {
+			workers = append(workers, p.Spec.Fingerprint)
+		} else { // only full peers may open peer links, and be in raft
+			fingerprints[id] = p.Spec.Fingerprint
+			voters = append(voters, raftstore.Member{
+				ServerID: id, Name: name, Address: dialAddress(p, seen[id]), Zone: p.Spec.Zone,
+				Dead: seen[id].State == member.Dead, Leaving: p.Spec.Leaving, Declines: rolesOf(p),
+			})
+		}
 		talkers = append(talkers, gossip.Member{
 			Name: name, ServerID: id, Addresses: parseAddrs(p.Spec.Addresses),
-			Port: uint16(p.Spec.Port), Zone: p.Spec.Zone,
+			Port: uint16(p.Spec.Port), Zone: p.Spec.Zone, Worker: worker,
 		})
 		if p.Spec.APIOnly {
 			continue // it has no part in the pod network
@@ -140,6 +151,11 @@ func (m *membership) publishRecords(ctx context.Context) bool {
 		m.wasRecorded.Store(true)
 	}
 	m.setKnownFingerprints(fingerprints)
+	m.setWorkerKeys(workers) // before the disk: a worker that has left would register its Node again
+	forgot := m.saveRecords(peers)
+	if forgot != nil {
+		m.log.DebugContext(ctx, "addresses of the other peers were not saved yet", "err", forgot)
+	}
 	replaced, err := m.findReplaced(ctx, fingerprints)
 	if err != nil {
 		m.log.DebugContext(ctx, "servers without a record are left alone for now", "err", err)
@@ -239,6 +255,9 @@ var errUnknownPeer = errors.New("this peer is not on record, or its key is anoth
 // own, it accepts every certificate that the authority of peers has signed: a joiner
 // knows the others only by that.
 func (m *membership) authorizePeer(r link.Remote) error {
+	if r.Protocol == link.Keys {
+		return nil // serveKeys decides
+	}
 	known := m.knownFingerprints.Load()
 	if known == nil {
 		if r.Expired {
@@ -247,7 +266,7 @@ func (m *membership) authorizePeer(r link.Remote) error {
 		return nil
 	}
 	fingerprint, ok := (*known)[r.ServerID]
-	if ok && fingerprint == r.Fingerprint {
+	if ok && (fingerprint == r.Fingerprint || m.isNewKey != nil && m.isNewKey(r.Certificate)) {
 		return nil
 	}
 	if _, left := m.formerFingerprints.Load(r.Fingerprint); ok || left || r.Expired {
@@ -315,6 +334,9 @@ func (m *membership) apiEndpoints() []netip.AddrPort {
 	seen := m.seenByGossip()
 	at := map[netip.AddrPort]bool{}
 	for _, p := range m.listPeers() {
+		if p.Spec.Class == v1alpha1.Worker {
+			continue
+		}
 		its := seen[member.ServerID(p.Spec.ServerID)]
 		switch its.State {
 		case member.Dead, member.Left, member.Stopped, member.Restarting:

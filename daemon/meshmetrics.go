@@ -58,7 +58,8 @@ func (m meshMetrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, labels), prometheus.GaugeValue, v)
 	}
 	gauge("apiserver_storage_size_bytes", "Size of the files of this peer's store.", float64(measureFiles(filepath.Join(m.DataDir, raftDir))),
-		prometheus.Labels{"storage_cluster_id": m.keyring.Cluster.ID})
+		prometheus.Labels{"storage_cluster_id": m.keyring.Load().Cluster.ID})
+	m.collectBackups(gauge)
 	states := map[member.State]int{}
 	for _, p := range m.pool.Peers() {
 		states[p.State]++

@@ -69,7 +69,7 @@ func (p *peer) serveComponent(ctx context.Context, port int, figures http.Handle
 		return
 	}
 	cfg := p.toClients(identity.UseAPIServer)
-	cfg.ClientAuth, cfg.ClientCAs = tls.RequestClientCert, p.keyring.Pool(identity.Clients)
+	cfg.ClientAuth = tls.RequestClientCert
 	mux := http.NewServeMux()
 	for _, path := range []string{"/healthz", "/livez", "/readyz"} {
 		mux.HandleFunc("GET "+path, server.ServeOK)

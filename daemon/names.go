@@ -52,9 +52,9 @@ type names struct {
 const dnsConfigNamespace, dnsConfigMap = "kube-system", "coredns"
 
 // collectNames reads them from the informers, and of each only what matters.
-func (p *peer) collectNames() (*names, error) {
+func (n *node) collectNames() (*names, error) {
 	var out names
-	core := p.informers.Core().V1()
+	core := n.informers.Core().V1()
 	services, err := core.Services().Lister().List(labels.Everything())
 	if err != nil {
 		return nil, fmt.Errorf("list services: %w", err)
@@ -62,7 +62,7 @@ func (p *peer) collectNames() (*names, error) {
 	for _, s := range services {
 		out.Services = append(out.Services, &corev1.Service{ObjectMeta: stripMetadata(&s.ObjectMeta), Spec: s.Spec})
 	}
-	slices, err := p.informers.Discovery().V1().EndpointSlices().Lister().List(labels.Everything())
+	slices, err := n.informers.Discovery().V1().EndpointSlices().Lister().List(labels.Everything())
 	if err != nil {
 		return nil, fmt.Errorf("list endpoint slices: %w", err)
 	}
@@ -76,7 +76,7 @@ func (p *peer) collectNames() (*names, error) {
 		return nil, fmt.Errorf("list pods: %w", err)
 	}
 	for _, o := range pods {
-		if o.Spec.NodeName == string(p.record.Name) {
+		if o.Spec.NodeName == string(n.record.Name) {
 			out.Pods = append(out.Pods, &corev1.Pod{
 				ObjectMeta: stripMetadata(&o.ObjectMeta), Spec: corev1.PodSpec{NodeName: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork},
 				Status: corev1.PodStatus{Phase: o.Status.Phase, PodIPs: o.Status.PodIPs},
@@ -95,7 +95,7 @@ func stripMetadata(m *metav1.ObjectMeta) metav1.ObjectMeta {
 
 // keepNames writes the file for the standby whenever names have changed, and a
 // last time when ctx ends.
-func (p *peer) keepNames(ctx context.Context) error {
+func (n *node) keepNames(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
 	wake := func(any) {
 		select {
@@ -104,7 +104,7 @@ func (p *peer) keepNames(ctx context.Context) error {
 		}
 	}
 	for _, in := range []cache.SharedIndexInformer{
-		p.informers.Core().V1().Services().Informer(), p.informers.Discovery().V1().EndpointSlices().Informer(),
+		n.informers.Core().V1().Services().Informer(), n.informers.Discovery().V1().EndpointSlices().Informer(),
 	} {
 		reg, err := in.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: wake, UpdateFunc: func(_, o any) { wake(o) }, DeleteFunc: wake})
 		if err != nil {
@@ -118,29 +118,29 @@ func (p *peer) keepNames(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
-			return p.writeNames()
+			return n.writeNames()
 		case <-changed:
 		}
 		began := time.Now()
-		if err := p.writeNames(); err != nil {
+		if err := n.writeNames(); err != nil {
 			return err
 		}
 		if sleep.For(ctx, max(namesPause, 50*time.Since(began))) != nil {
-			return p.writeNames()
+			return n.writeNames()
 		}
 	}
 }
 
-func (p *peer) writeNames() error {
-	n, err := p.collectNames()
+func (n *node) writeNames() error {
+	all, err := n.collectNames()
 	if err != nil {
 		return err
 	}
-	raw, err := json.Marshal(n)
+	raw, err := json.Marshal(all)
 	if err != nil {
 		return fmt.Errorf("encode names: %w", err)
 	}
-	path := filepath.Join(p.StateDir, namesFile)
+	path := filepath.Join(n.StateDir, namesFile)
 	if err := os.WriteFile(path+".new", raw, 0o600); err != nil {
 		return fmt.Errorf("write names: %w", err)
 	}
@@ -153,14 +153,14 @@ func (p *peer) writeNames() error {
 // runDNS runs the cluster DNS. The guard is told when it answers and, however it ends,
 // when it no longer does: the standby then takes over at once, though the rest of the
 // daemon may take long to end.
-func (p *peer) runDNS(ctx context.Context) error {
-	defer func() { _ = p.tellGuard(ctx, guard.StandIn) }() // one that does not hear has the process' end to see
-	return p.dns.Run(ctx)
+func (n *node) runDNS(ctx context.Context) error {
+	defer func() { _ = n.tellGuard(ctx, guard.StandIn) }() // one that does not hear has the process' end to see
+	return n.dns.Run(ctx)
 }
 
 // relieveStandby sends the standby away for as long as the daemon answers.
-func (p *peer) relieveStandby(ctx context.Context) {
-	repeatWish(ctx, func() error { return p.tellGuard(ctx, guard.StandBack) })
+func (n *node) relieveStandby(ctx context.Context) {
+	repeatWish(ctx, func() error { return n.tellGuard(ctx, guard.StandBack) })
 }
 
 // A wish is repeated after so long, sooner when it was not heard.
@@ -185,12 +185,12 @@ func repeatWish(ctx context.Context, say func() error) {
 
 // tellGuard also does so when ctx has ended, and waits for the answer: of two
 // wishes the guard must not hear the second one first.
-func (p *peer) tellGuard(ctx context.Context, act guard.Act) error {
+func (n *node) tellGuard(ctx context.Context, act guard.Act) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	_, err := guard.Ask(ctx, p.StateDir, act)
+	_, err := guard.Ask(ctx, n.StateDir, act)
 	if err != nil && !errors.Is(err, guard.ErrNotRunning) {
-		p.log.WarnContext(ctx, "cannot reach the guard", "act", act, "err", err)
+		n.log.WarnContext(ctx, "cannot reach the guard", "act", act, "err", err)
 	}
 	return err
 }

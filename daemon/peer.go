@@ -6,9 +6,8 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
-	"os"
+	"net/http"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,37 +15,31 @@ import (
 	"sync/atomic"
 	"time"
 
-	snapshots "github.com/kubernetes-csi/external-snapshotter/client/v8/clientset/versioned"
-	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/metrics"
 	"skein.dev/skein/api/role"
+	"skein.dev/skein/api/rotation"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/kinds"
+	"skein.dev/skein/backup"
 	"skein.dev/skein/controllers"
-	"skein.dev/skein/controllers/csr"
-	"skein.dev/skein/dnsaddon"
-	"skein.dev/skein/engine"
 	"skein.dev/skein/gossip"
 	"skein.dev/skein/identity"
-	"skein.dev/skein/kubelet"
+	"skein.dev/skein/ingress"
 	"skein.dev/skein/link"
-	"skein.dev/skein/localdisk"
 	"skein.dev/skein/network"
-	"skein.dev/skein/network/lb"
-	"skein.dev/skein/network/nft"
-	"skein.dev/skein/proxy"
-	"skein.dev/skein/proxy/render"
+	"skein.dev/skein/proxy/announce"
 	"skein.dev/skein/raftstore"
 	"skein.dev/skein/sched"
+	"skein.dev/skein/upgrade"
 )
 
 // selfUser is the identity of the API server and of what the daemon does for
@@ -63,45 +56,32 @@ const selfUser = "system:apiserver"
 // A component gets only what it needs, in the Config of its package. None knows the
 // others: they meet in the replicated store, the API and the views of api/member.
 type peer struct {
-	Config
-	recordMu sync.Mutex        // held while the record is changed by a peer that runs
-	record   *record           // identity, cluster-wide settings and last known peers, as on disk
-	keyring  *identity.Keyring // the cluster's authorities: every peer signs for all
-	certs    *certificates     // the peer's own, renewed while it runs
-	version  string
-	log      *slog.Logger
+	node
 
-	clients         *link.Clients  // counts connections over all ports of the API and the node API
+	rotating sync.Mutex    // held while keyring is replaced
+	keyring  *liveKeyring  // the cluster's authorities: every peer signs for all
+	certs    *certificates // the peer's own, renewed while it runs
+	links    *link.Links   // to and from other peers
+
 	port            *link.Port     // the one TCP port; the protocol is chosen by ALPN
 	packets         net.PacketConn // gossip's UDP packets, on the same port
 	store           *raftstore.Store
-	pool            *gossip.Pool  // who is a member, and healthy
-	feed            *network.Feed // the peers' addresses and pod ranges, from membership to the pod network
-	membership      *membership   // joins Peer objects with gossip's health
+	workers         *workerServer
+	pool            *gossip.Pool // who is a member, and healthy
+	membership      *membership  // joins Peer objects with gossip's health
 	api             *apiserver.Server
-	client          kubernetes.Interface            // as selfUser
-	peers           peerClient                      // likewise, for Peer objects
-	informers       informers.SharedInformerFactory // shared by all components: they read the replica's own objects
-	engine          *engine.Engine
-	exchange        *engine.Exchange // of images, with other peers
-	network         *network.Network
-	proxy           *proxy.Proxy
-	dns             *dnsaddon.DNS
-	agentDirs       agentDirs
-	volumes         *localdisk.Driver
-	provision       *localdisk.Provisioner
-	kubelet         *kubelet.Kubelet
-	hostPorts       lb.Feed // from kubelet to proxy
+	peers           peerClient      // as selfUser, for Peer objects
+	programs        *upgrade.Server // replaces the program of this peer, and passes on what is for others
 	sched           *sched.Scheduler
 	control         *controllers.Controllers
-	schedMetrics    *metrics.Common // of the scheduler's process and requests
-	controlMetrics  *metrics.Common // likewise, of the controllers
-	troubles        *troubles       // parts that keep failing, as conditions of the Node
-	failures        *failures       // parts that fail now, for `skein start`
-	componentsMade  atomic.Bool     // its parts exist
-	replicaWasEmpty bool            // the replica was empty when it was opened: informers wait until it is filled
-	goodbyeOnce     sync.Once       // the others are told once why this daemon ends
-	sockets         []*os.File      // of the cluster DNS, from the guard; may be none
+	announcer       *announce.Announcer // of addresses of pools; nil: the peer runs no pods
+	schedMetrics    *metrics.Common     // of the scheduler's process and requests
+	controlMetrics  *metrics.Common     // likewise, of the controllers
+	backups         *backup.Keeper
+	schedule        *backup.Server // the schedule of backups, and what became of them
+	componentsMade  atomic.Bool    // its parts exist
+	replicaWasEmpty bool           // the replica was empty when it was opened: informers wait until it is filled
+	goodbyeOnce     sync.Once      // the others are told once why this daemon ends
 }
 
 // makeParts makes all components; none runs yet. Each step uses what the steps before it
@@ -109,7 +89,7 @@ type peer struct {
 // from membership on is a client of the API. What was opened is closed if a step fails.
 func (p *peer) makeParts(ctx context.Context) error {
 	for _, step := range []func(context.Context) error{
-		p.openPort, p.openStore, p.makeGossip, p.makeAPI, p.makeMembership, p.makeNode, p.makeRoles,
+		p.openPort, p.openStore, p.makeGossip, p.makeAPI, p.makeMembership, p.makeOwnNode, p.makeRoles, p.makeBackups,
 	} {
 		if err := step(ctx); err != nil {
 			p.close(ctx)
@@ -142,11 +122,12 @@ func (p *peer) linkCredentials() link.Credentials {
 	return link.Credentials{
 		Self:        p.record.ServerID,
 		Certificate: p.certs.presentCertificate(identity.UsePeer),
-		Roots:       func() *x509.CertPool { return p.keyring.Pool(identity.Peers) },
+		Roots:       func() *x509.CertPool { return p.keyring.Load().Pool(identity.Peers) },
 		Mesh: func() link.Mesh {
-			return link.Mesh{Cluster: p.keyring.Cluster.ID, Incarnation: p.keyring.Cluster.Incarnation}
+			return link.Mesh{Cluster: p.keyring.Load().Cluster.ID, Incarnation: p.keyring.Load().Cluster.Incarnation}
 		},
 		Authorize: func(r link.Remote) error { return p.membership.authorizePeer(r) },
+		Links:     p.links,
 	}
 }
 
@@ -155,7 +136,7 @@ func (p *peer) linkCredentials() link.Credentials {
 func (p *peer) openPort(ctx context.Context) error {
 	// Peers may connect as soon as the port runs; membership decides about them.
 	p.feed = &network.Feed{}
-	p.membership = &membership{networkFeed: p.feed, log: p.log.With("component", "membership")}
+	p.membership = &membership{networkFeed: p.feed, isNewKey: p.isNewKey, log: p.log.With("component", "membership")}
 	address := net.JoinHostPort("", strconv.Itoa(p.Port))
 	p.clients = link.NewClients(0, 0)
 	port, err := link.Open(ctx, link.Config{
@@ -179,7 +160,7 @@ func (p *peer) newLinks() (*peerDialer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &peerDialer{dialer: dialer, keyring: p.keyring, certificate: p.certs.presentCertificate(identity.UsePeer), guardPort: p.GuardPort}, nil
+	return &peerDialer{dialer: dialer, keyring: p.keyring, certificate: p.certs.presentCertificate(identity.UsePeer), guardPort: p.GuardPort, nodePort: p.NodePort}, nil
 }
 
 // openStore opens the replica. From here on the peer takes part in consensus, though it
@@ -198,7 +179,7 @@ func (p *peer) openStore(context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.membership.store = p.store
+	p.membership.store, p.replicaVerified = p.store, p.store.Verified
 	// Of a cluster that exists an empty replica knows no pod. Acted upon, that would end all.
 	p.replicaWasEmpty = !p.record.First && p.store.Incarnation() == ""
 	return nil
@@ -221,7 +202,7 @@ func (p *peer) makeGossip(context.Context) error {
 			Name: p.record.Name, ServerID: p.record.ServerID, Addresses: p.Addresses,
 			Port: uint16(p.Port), Zone: p.Zone, Version: p.version,
 		},
-		Keys: p.keyring.Gossip, Mesh: p.keyring.Cluster.ID + "/" + p.keyring.Cluster.Incarnation,
+		Keys: p.keyring.Load().GossipKeys(), Mesh: p.keyring.Load().Cluster.ID + "/" + p.keyring.Load().Cluster.Incarnation,
 		Packets: p.packets, Streams: p.port.Listener(link.Gossip), Dialer: l, Prober: l,
 		Records: seedMembers(p.record.Seeds), Seeds: p.Seeds, Near: p.broadcastAddresses, Log: p.log.With("component", "gossip"),
 	})
@@ -236,55 +217,65 @@ func (p *peer) makeAPI(context.Context) error {
 	log, own := p.log.With("component", "apiserver"), metrics.New(p.version)
 	tokens := &joinTokens{keyring: p.keyring, store: p.store, at: p.ownAddress()}
 	join := &joinServer{
-		self: p.record.Name, keyring: p.keyring, settings: p.record.Settings, store: p.store, tokens: tokens,
+		self: p.record.Name, keyring: p.keyring, settings: p.record.Settings, store: p.store, level: p.usedLevel, tokens: tokens,
 		members: p.pool, slots: make(chan struct{}, maxJoins), log: p.log.With("component", "join"),
 	}
+	p.workers = &workerServer{joinServer: join, membership: p.membership, pool: p.pool, isCurrent: p.store.Verified, stopped: make(chan struct{})}
+	if err = p.makePrograms(); err != nil {
+		return err
+	}
+	p.schedule = &backup.Server{Store: p.store, Recorded: p.membership.hasRecord}
 	st := &statusServer{
-		self: p.record.Name, cluster: p.keyring.Cluster.ID, store: p.store, pool: p.pool,
-		records: p.membership.addressesByName, apiOnly: p.membership.apiOnly, troubles: p.troubles, log: log,
+		self: p.record.Name, cluster: p.keyring.Load().Cluster.ID, store: p.store, pool: p.pool, certs: p.certs,
+		records: p.membership.addressesByName, apiOnly: p.membership.apiOnly, troubles: p.troubles, backups: p.schedule, log: log, fencingTime: p.FencingTime,
 	}
-	// All of them decrypt; the first encrypts.
-	var sealing []apiserver.SealingKey
-	for _, k := range p.keyring.Sealing {
-		sealing = append(sealing, apiserver.SealingKey{ID: k.ID, Key: k.Key})
-	}
+	p.ingressMetrics = ingress.NewMetrics()
 	p.api, err = apiserver.New(apiserver.Config{
-		Peer: p.record.Name, Store: p.store, Kinds: kinds.All(),
-		Listener:  p.port.API(),
-		TLS:       p.toClients(identity.UseAPIServer),
-		ClientCAs: p.keyring.Pool(identity.Clients), ClientCAPEM: p.keyring.CAPEM(identity.Clients),
-		ServingCAPEM: p.keyring.CAPEM(identity.Serving), ServiceAccountKey: p.keyring.ServiceAccount,
+		Peer: p.record.Name, Store: p.store, CheckDisk: p.store.CheckDisk, Kinds: kinds.All(),
+		Listener: p.port.API(),
+		TLS:      p.toClients(identity.UseAPIServer),
+		ClientCA: p.keyring.trusted[identity.Clients], IsRevoked: p.membership.isRevoked, UntilRevoked: p.membership.untilRevoked,
+		ServiceAccountKey: p.keyring.Load().ServiceAccount,
 		FrontProxy: apiserver.FrontProxy{
 			CertFile: p.keyringDir().Path(identity.UseFrontProxy), KeyFile: p.keyringDir().Path(identity.UseFrontProxy),
-			CAPEM: p.keyring.CAPEM(identity.FrontProxy),
+			CA: p.keyring.trusted[identity.FrontProxy],
 		},
 		AuthenticationFile: p.AuthenticationConfig, AuthorizationFile: p.AuthorizationConfig,
 		TokenWebhook: apiserver.TokenWebhook{File: p.TokenWebhookConfig, Version: p.TokenWebhookVersion},
-		Sealing:      sealing, ServiceCIDRs: p.ServiceCIDRs,
+		Sealing:      sealingKeys(p.keyring.Load()), ServiceCIDRs: p.ServiceCIDRs, PodCIDRs: p.ClusterCIDRs,
 		Kubelet: apiserver.Kubelet{
-			TLS: p.asClient(identity.UseKubeletClient), Port: int32(p.NodePort),
+			TLS: p.asClient(identity.UseKubeletClient), CA: p.keyring.trusted[identity.Serving], Port: int32(p.NodePort),
 		},
 		// A joiner has no certificate yet, only a token, which its handler checks.
 		Handlers: []apiserver.Handler{
 			{Path: identity.JoinPath, Handler: join, Open: true},
+			{Path: identity.WorkerPath, Handler: p.workers, Open: true}, // its certificate may have expired
+			{Path: workerPodsPath, Handler: http.HandlerFunc(p.workers.servePods), Open: true},
+			{Path: workerImagesPath + "/", Handler: http.HandlerFunc(p.workers.serveImages), Open: true},
 			{Path: identity.TokensPath, Handler: tokens},
+			{Path: setting.Path, Handler: settingServer{p.store}},
 			{Path: readmitPath, Handler: readmitServer{join}},
 			{Path: statusPath, Handler: st},
-			{Path: backupPath, Handler: &backupServer{
-				keyring: p.keyring, settings: p.record.Settings, store: p.store, peers: p.membership.addressesByName, version: p.version, log: log,
-			}},
+			{Path: rotation.Path, Handler: rotationServer{p}},
+			{Path: upgrade.Path, Handler: p.programs, Unbounded: true},
+			{Path: backupPath, Unbounded: true, Handler: &backupServer{p, log}},
+			{Path: PastRevisionPath, Handler: pastRevisionServer{p.store.RevisionBefore}},
+			{Path: backup.Path, Handler: p.schedule},
+			{Path: backup.KeptPath, Handler: p.schedule},
 		},
+		SealedKeys:    []string{backup.ScheduleKey},
 		EnablePlugins: p.API.EnablePlugins, DisablePlugins: p.API.DisablePlugins,
 		AdmissionFile: p.API.AdmissionFile, EncryptionFile: p.API.EncryptionFile, Audit: p.API.Audit,
 		MaxReads: p.API.MaxReads, MaxWrites: p.API.MaxWrites, RequestTimeout: p.API.RequestTimeout,
 		ShutdownDelay: p.API.ShutdownDelay, GoawayChance: p.API.GoawayChance, HSTS: p.API.HSTS, Profiling: p.API.Profiling,
 		Endpoints: p.membership.apiEndpoints, EndpointsChanged: p.pool.Changed, Members: p.pool, Known: p.knowClient, Log: log,
 		DNS: apiserver.DNS{Addresses: p.record.Settings.dnsAddresses(), Machines: p.membership.nodeAddresses}, MetricsServices: p.metricsServices(),
-		Metrics: metrics.Group{own.Group(), meshMetrics{p}},
+		Metrics: metrics.Group{own.Group(), meshMetrics{p}, p.ingressMetrics},
 	})
 	if err != nil {
 		return err
 	}
+	p.schedule.Sealer = p.api.Sealer()
 	self := p.api.ClientConfig(selfUser)
 	self.Wrap(own.CountRequests)
 	if p.client, err = kubernetes.NewForConfig(self); err != nil {
@@ -293,7 +284,7 @@ func (p *peer) makeAPI(context.Context) error {
 	if p.peers, err = newPeerClient(p.api.ClientConfig(selfUser)); err != nil {
 		return err
 	}
-	join.client, join.peers = p.client, p.peers
+	join.client, join.peers, p.workers.self = p.client, p.peers, p.api.ClientConfig(selfUser)
 	p.informers = p.api.Informers(p.client)
 	st.nodes = p.informers.Core().V1().Nodes().Lister()
 	return nil
@@ -302,7 +293,8 @@ func (p *peer) makeAPI(context.Context) error {
 // makeMembership completes what openPort has begun: until the API exists, membership
 // authorizes connections by certificate alone.
 func (p *peer) makeMembership(ctx context.Context) error {
-	p.membership.records, p.membership.client, p.membership.saveRecords = newPeerInformer(p.peers), p.peers, p.saveSeeds
+	p.membership.records, p.membership.client = newPeerInformer(p.peers), p.peers
+	p.membership.saveRecords = func(all []*v1alpha1.Peer) error { return errors.Join(p.saveSeeds(all), p.saveLeasePeers(all)) }
 	p.membership.readFingerprint = func(id member.ServerID) (string, error) { return lookUpFingerprint(ctx, p.peers, id) }
 	return nil
 }
@@ -315,145 +307,30 @@ func (p *peer) newKits() *kits {
 	}
 }
 
-// eventSource returns the source of events that a component of this machine reports.
-func (p *peer) eventSource(part string) corev1.EventSource {
-	return corev1.EventSource{Component: part, Host: string(p.record.Name)}
-}
-
-// makeNode makes what runs pods: container engine, pod network, service proxy, DNS and
-// kubelet. An API-only peer has none of them.
-func (p *peer) makeNode(ctx context.Context) error {
+// makeOwnNode makes what runs pods. An API-only peer has nothing of it.
+func (p *peer) makeOwnNode(ctx context.Context) error {
 	if p.APIOnly() {
 		return nil
 	}
-	var err error
-	if p.engine, err = newEngine(p.Config, "", p.log.With("component", "engine")); err != nil {
-		return err
-	}
-	dnsAddrs := p.record.Settings.dnsAddresses()
-	if p.network, err = network.New(network.Config{
-		Peer: p.record.Name, Peers: p.feed, ClusterCIDRs: p.ClusterCIDRs, Local: dnsAddrs, Overlay: network.Overlay(p.Overlay),
-		ReplicaVerified: p.store.Verified, Log: p.log.With("component", "network"),
-	}); err != nil {
-		return err
-	}
-	kit, err := p.newKits().makeKit(ctx, p.eventSource("proxy"), "system:kube-proxy")
-	if err != nil {
-		return err
-	}
-	table, err := nft.New(nft.Config{Own: dnsAddrs, Ports: p.reservedAddresses().Ports, Pods: p.ClusterCIDRs})
-	if err != nil {
-		return err
-	}
-	if p.proxy, err = proxy.New(proxy.Config{
-		Kit: kit, Backend: table, View: p.pool, Own: dnsAddrs, Reserved: p.reservedAddresses(), Ports: &p.hostPorts,
-	}); err != nil {
-		return err
-	}
-	if kit, err = p.newKits().makeKit(ctx, p.eventSource("dns"), "system:skein-dns"); err != nil {
-		return err
-	}
-	if p.dns, err = dnsaddon.New(dnsaddon.Config{
-		Kit: kit, Domain: p.ClusterDomain, Addresses: dnsAddrs, View: p.pool, Metrics: fmt.Sprintf(":%d", apiserver.DNSMetricsPort),
-		Given: p.sockets, Relieve: p.relieveStandby,
-	}); err != nil {
+	p.view, p.apiReady = p.pool, p.api.Ready
+	p.countVoters = func() int { return len(p.store.Status().Voters) }
+	serving := p.toClients(identity.UseKubelet)
+	serving.ClientAuth = tls.RequestClientCert
+	p.nodeAPI = nodeAPI{serving: serving, authorize: p.authorizeNodeAPI, metrics: p.certs.listMetrics()}
+	if err := p.makeEngine(); err != nil {
 		return err
 	}
 	if err := p.makeExchange(); err != nil {
 		return err
 	}
-	p.agentDirs = bindAgentDirs(ctx, p.Config, p.log)
-	if err := p.makeVolumes(ctx); err != nil {
+	p.workers.images = p.exchange.ImportedHandler()
+	if err := p.makeIngress(ctx); err != nil {
 		return err
 	}
-	return p.makeKubelet(ctx)
-}
-
-// makeVolumes makes the storage driver of the machine's own disk.
-func (p *peer) makeVolumes(ctx context.Context) error {
-	const user = "system:skein-volumes"
-	kits := p.newKits()
-	kit, err := kits.makeKit(ctx, p.eventSource("volumes"), user)
-	if err != nil {
+	if err := p.makeAnnouncer(ctx); err != nil {
 		return err
 	}
-	cfg := kits.config(user)
-	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, "" // as custom resources are served
-	all, err := snapshots.NewForConfig(cfg)
-	if err != nil {
-		return fmt.Errorf("make client for snapshots: %w", err)
-	}
-	p.volumes, err = localdisk.New(localdisk.Config{
-		NodeID: string(p.record.Name), Dir: filepath.Join(p.DataDir, volumesDir), KubeletDir: p.agentDirs.kubelet,
-		KeepFree: p.diskReserve, Version: p.version, Log: kit.Log,
-	})
-	if err != nil {
-		return err
-	}
-	p.provision, err = localdisk.NewProvisioner(kit, all, p.volumes)
-	return err
-}
-
-// reservedAddresses returns the addresses and ports that Services and host ports cannot have,
-// because peers use them. All peers are assumed to use the same ports.
-func (p *peer) reservedAddresses() render.Reserved {
-	return render.Reserved{
-		Ranges: slices.Concat(p.ClusterCIDRs, p.ServiceCIDRs),
-		Ports: []lb.Port{
-			{Protocol: lb.TCP, Number: uint16(p.Port)},
-			{Protocol: lb.UDP, Number: uint16(p.Port)},
-			{Protocol: lb.TCP, Number: uint16(p.GuardPort)},
-			{Protocol: lb.TCP, Number: uint16(p.NodePort)},
-			{Protocol: lb.TCP, Number: proxy.HealthPort},
-			{Protocol: lb.TCP, Number: proxy.MetricsPort},
-			{Protocol: lb.TCP, Number: schedulerPort},
-			{Protocol: lb.TCP, Number: controllersPort},
-			{Protocol: lb.TCP, Number: apiserver.DNSMetricsPort},
-			{Protocol: lb.UDP, Number: network.VXLANPort},
-		},
-		FirstNodePort: apiserver.FirstNodePort, LastNodePort: apiserver.LastNodePort,
-	}
-}
-
-// makeKubelet makes the kubelet. Its node API asks for client certificates and does not
-// require them: bearer tokens are accepted too, as upstream.
-func (p *peer) makeKubelet(ctx context.Context) error {
-	kit, err := p.newKits().makeKit(ctx, p.eventSource("kubelet"), "system:node:"+string(p.record.Name))
-	if err != nil {
-		return err
-	}
-	serving := p.toClients(identity.UseKubelet)
-	serving.ClientAuth, serving.ClientCAs = tls.RequestClientCert, p.keyring.Pool(identity.Clients)
-	evict, err := p.evictionHard()
-	if err != nil {
-		return err
-	}
-	p.kubelet, err = kubelet.New(kubelet.Config{
-		EvictionHard: evict, ImageHigh: p.ImageHigh, PodMaxPIDs: p.PodMaxPIDs, SeccompDefault: p.SeccompDefault,
-		Kit: kit, NodeIPs: p.Addresses, CRIEndpoint: p.engine.Endpoint(),
-		RootDir: p.agentDirs.kubelet, LogDir: p.agentDirs.logs, LogLinksDir: p.agentDirs.links,
-		CgroupRoot: p.CgroupParent, ClusterDNS: p.record.Settings.dnsAddresses(), ClusterDomain: p.ClusterDomain,
-		PodCIDRs: p.record.PodCIDRs, Listen: net.JoinHostPort("", strconv.Itoa(p.NodePort)),
-		TLS: serving, ImportImages: p.engine.Import,
-		Authorize: p.authorizeNodeAPI, Limit: p.clients.Limit, Version: p.version, HostPorts: &p.hostPorts, Labels: p.topologyLabels(),
-		RuntimeHangs: p.replaceEngine,
-		ImagePeers:   imagePeers{p.exchange}, TakeImage: p.exchange.TakeImported, Metrics: []prometheus.Collector{p.exchange.Metrics()},
-	})
-	return err
-}
-
-// topologyLabels returns the labels of the peer's Node that say where and what the machine is.
-func (p *peer) topologyLabels() map[string]string {
-	labels := map[string]string{}
-	for label, value := range map[string]string{
-		corev1.LabelTopologyZone: p.Zone, corev1.LabelTopologyRegion: p.Region,
-		corev1.LabelInstanceTypeStable: readCloudMachine(cloudDataPath).InstanceType,
-	} {
-		if value != "" {
-			labels[label] = value
-		}
-	}
-	return labels
+	return p.makeNode(ctx, p.newKits)
 }
 
 // makeRoles makes scheduler and controllers. They run on the peer that holds the role;
@@ -493,17 +370,12 @@ func (p *peer) makeControllers(ctx context.Context) error {
 	kits := p.newKits()
 	p.controlMetrics = kits.metrics
 	p.control, err = controllers.New(controllers.Config{
-		Selection: selection, ClientCA: p.signingAuthority(identity.Clients), ServingCA: p.signingAuthority(identity.Serving),
-		As: kits.accessByUser(ctx), Log: p.log.With("component", "controllers"), Members: p.pool, Monitor: p.api.MetadataInformer, RootCA: p.keyring.CAPEM(identity.Serving),
+		Selection: selection, ClientCA: p.keyring.signingAuthority(identity.Clients), ServingCA: p.keyring.signingAuthority(identity.Serving),
+		As: kits.accessByUser(ctx), Log: p.log.With("component", "controllers"), Members: p.pool, Monitor: p.api.MetadataInformer, RootCA: p.keyring.trusted[identity.Serving],
+		Losses: losses{p.store}, FencingTime: p.FencingTime,
 		Serves: p.api.Serves, MinRevision: p.assignedAt, MintToken: p.api.MintToken,
 	})
 	return err
-}
-
-// signingAuthority returns the authority that signs approved certificate requests.
-func (p *peer) signingAuthority(a identity.Authority) *csr.Authority {
-	ca := p.keyring.CAs[a]
-	return &csr.Authority{Cert: ca.Cert, Key: ca.Key}
 }
 
 // assignedAt is the revision that a holder's informers must have reached

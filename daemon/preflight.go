@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/status"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/kubelet/pressure"
 )
@@ -57,7 +58,8 @@ type machineFacts struct {
 	kubelet *process // of another cluster
 	engine  error    // why the external container engine does not answer
 	disk    pressure.Sample
-	hasPeer bool // it is one already, which starts again
+	volumes error // why they cannot be where they are wanted
+	hasPeer bool  // it is one already, which starts again
 }
 
 // leastDisk is the room without which not even the peer's own programs and log fit.
@@ -95,6 +97,9 @@ func judgeMachine(c Config, m machineFacts) error {
 			fmt.Errorf("the disk of %s is full: %d MiB are left", c.DataDir, m.disk.Available>>20), "make room; a new peer can have another place: --data-dir",
 		))
 	}
+	if !m.hasPeer { // one that starts again tells its pods that their disk is away
+		errs = append(errs, m.volumes)
+	}
 	return errors.Join(append(errs, m.kernel)...)
 }
 
@@ -109,7 +114,7 @@ func adviseMachine(c Config, m machineFacts) []string {
 			c.DataDir, 100-m.disk.Available*100/m.disk.Capacity, (most-m.disk.Available)>>20+1))
 	}
 	if m.engine != nil {
-		out = append(out, fmt.Sprintf("no container engine answers at --runtime-endpoint: this node is not Ready until one does: %v", m.engine))
+		out = append(out, fmt.Sprintf("%v: this node is not Ready until one does", m.engine))
 	}
 	if m.kubelet != nil {
 		out = append(out, fmt.Sprintf("%s runs here, too: two clusters that count the same memory and write the same packet filter; %s", m.kubelet, m.kubelet.stopCommand()))
@@ -144,10 +149,6 @@ func (c Config) diskReserve(capacity int64) int64 {
 	return most
 }
 
-// maxSkew is the largest difference between the clocks of two peers. Beyond it a peer
-// refuses the tokens that others issue to pods, as not valid yet.
-const maxSkew = time.Minute
-
 // judgeClock returns an error if this machine's clock is far from that of the
 // mesh; asked and answered are its own times around the question.
 func judgeClock(asked, answered, theirs time.Time) error {
@@ -156,7 +157,7 @@ func judgeClock(asked, answered, theirs time.Time) error {
 	if apart < 0 {
 		way, apart = "behind", -apart
 	}
-	if theirs.IsZero() || apart <= maxSkew {
+	if theirs.IsZero() || apart <= status.MaxClockSkew {
 		return nil
 	}
 	return hint.Add(

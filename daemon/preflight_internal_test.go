@@ -95,7 +95,7 @@ func TestAFullDiskIsAnnouncedByTheThresholdsOfTheNode(t *testing.T) {
 		t.Errorf("volumes leave %d MiB alone", got>>20)
 	}
 	m.engine = errors.New("dial unix /run/crio.sock: no such file")
-	if got := adviseMachine(c, m); len(got) != 1 || !strings.HasSuffix(got[0], "not Ready until one does: dial unix /run/crio.sock: no such file") {
+	if got := adviseMachine(c, m); !slices.Equal(got, []string{"dial unix /run/crio.sock: no such file: this node is not Ready until one does"}) {
 		t.Errorf("without its engine: %q", got)
 	}
 	m.engine = nil
@@ -272,7 +272,7 @@ func TestNobodyIsCalledForAStranger(t *testing.T) {
 			_ = conn.Close()
 		}
 	}()
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -332,7 +332,7 @@ func TestAJoinThatCannotWorkStoresNothing(t *testing.T) {
 	c.Name, c.DataDir, c.Kubeconfig, c.Engine = "late", filepath.Join(dir, "data"), filepath.Join(dir, "kubeconfig.yaml"), NoEngine
 	c.Addresses, c.Port, c.GuardPort = []netip.Addr{netip.MustParseAddr("127.0.0.5")}, findFreePort(t), findFreePort(t)
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, false)
 	if err != nil {
 		t.Fatal(err)
 	}

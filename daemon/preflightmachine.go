@@ -32,26 +32,23 @@ func Check(ctx context.Context, c Config) error {
 }
 
 // Advise says what will trouble the peer that c describes, though it can run.
-func Advise(c Config) []string {
-	return adviseMachine(c, machineFacts{disk: measureDisk(c.DataDir), kubelet: findKubelet(), engine: dialEngine(c)})
+func Advise(ctx context.Context, c Config) []string {
+	return adviseMachine(c, machineFacts{disk: measureDisk(c.DataDir), kubelet: findKubelet(), engine: ProbeEngine(ctx, c)})
 }
 
-// dialEngine returns why the container engine does not answer that c names, if it names one.
-func dialEngine(c Config) error {
+// ProbeEngine returns why the container engine of another program does not answer, if c
+// names one. The embedded one comes with the peer.
+func ProbeEngine(ctx context.Context, c Config) error {
 	if c.RuntimeEndpoint == "" {
 		return nil
 	}
-	conn, err := net.DialTimeout("unix", strings.TrimPrefix(c.RuntimeEndpoint, "unix://"), time.Second) //nolint:noctx // a moment
+	e, err := ContainerEngine(c)
 	if err != nil {
 		return err
 	}
-	return conn.Close()
-}
-
-// checkEngine refuses a new peer whose container engine does not answer. That of one that
-// starts again may come up later, as after a boot.
-func checkEngine(c Config) error {
-	if err := dialEngine(c); err != nil {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if err := e.Probe(ctx); err != nil {
 		return hint.Add(fmt.Errorf("no container engine answers at --runtime-endpoint: %w", err), "start it, or leave the flag out: skein has containerd in it")
 	}
 	return nil
@@ -60,7 +57,7 @@ func checkEngine(c Config) error {
 // lookAtMachine finds out whether the machine can be the peer that c describes,
 // and holds the peer's ports, which are the caller's to close.
 func lookAtMachine(ctx context.Context, c Config) (*heldPorts, machineFacts) {
-	m := machineFacts{root: os.Geteuid() == 0, disk: measureDisk(c.DataDir)}
+	m := machineFacts{root: os.Geteuid() == 0, disk: measureDisk(c.DataDir), volumes: checkVolumesDir(c.VolumesDir)}
 	_, err := loadRecord(c.DataDir)
 	m.hasPeer = err == nil
 	if !c.APIOnly() {

@@ -32,7 +32,8 @@ func LoadConfig(dataDir string) (Config, error) {
 		return Config{}, fmt.Errorf("resolve data directory: %w", err)
 	}
 	c := DefaultConfig()
-	if _, err := loadRecord(dataDir); err != nil {
+	r, err := loadRecord(dataDir)
+	if err != nil {
 		return c, err
 	}
 	fs := pflag.NewFlagSet("config", pflag.ContinueOnError)
@@ -40,7 +41,7 @@ func LoadConfig(dataDir string) (Config, error) {
 	if err := LoadFile(ConfigPath(dataDir), fs); err != nil {
 		return c, err
 	}
-	c.DataDir = dataDir
+	c.DataDir, c.worker = dataDir, r.Worker
 	return c, c.Complete()
 }
 
@@ -66,7 +67,7 @@ func FindPeer(dataDir string) (Config, error) {
 	for key, value := range keys {
 		_ = setFlag(flags, key, value) // `skein start` says what is wrong with it
 	}
-	c.DataDir, c.Name = dataDir, string(r.Name)
+	c.DataDir, c.Name, c.worker = dataDir, string(r.Name), r.Worker
 	if len(c.Addresses) == 0 {
 		c.Addresses, c.foundAddresses = r.Addresses, true
 	}
@@ -107,6 +108,12 @@ func FixedFlags() []string { return slices.Sorted(maps.Keys(fixedSettings())) }
 // with fs.ErrNotExist if there is no peer.
 func (c *Config) Resume(flags *pflag.FlagSet) error {
 	kept, err := FindPeer(c.DataDir)
+	if err == nil {
+		err = finishClassChange(kept)
+	}
+	if err == nil {
+		kept, err = FindPeer(c.DataDir) // it may be another now
+	}
 	if err != nil {
 		return err
 	}
@@ -122,8 +129,11 @@ func (c *Config) Resume(flags *pflag.FlagSet) error {
 	if err := LoadFile(ConfigPath(kept.DataDir), flags); err != nil {
 		return err
 	}
-	c.DataDir = kept.DataDir
-	return c.Complete()
+	c.DataDir, c.worker = kept.DataDir, kept.worker
+	if err := c.Complete(); err != nil {
+		return err
+	}
+	return c.checkMove(kept)
 }
 
 // Launch has the guard's program and configuration, by which a peer is started.
@@ -152,7 +162,10 @@ func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
 	if err := programs.Unpack(e.ProgramsDir()); err != nil {
 		return nil, err
 	}
-	keys := c.keyringDir()
+	keys, own := c.keyringDir(), identity.UsePeer
+	if c.worker {
+		own = identity.UseWorkerServer
+	}
 	l := &Launch{
 		Guard: filepath.Join(e.ProgramsDir(), programs.Guard),
 		Config: guard.Config{
@@ -162,7 +175,7 @@ func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
 				Env: disableProfiling(filterEnv(os.Environ())), Log: filepath.Join(c.DataDir, LogFile), Cgroup: c.CgroupParent + "/daemon",
 			},
 			Listen: net.JoinHostPort("", strconv.Itoa(c.GuardPort)),
-			Cert:   keys.Path(identity.UsePeer), Key: keys.Path(identity.UsePeer), Pool: keys.CAPath(identity.Peers),
+			Cert:   keys.Path(own), Key: keys.Path(own), Pool: keys.CAPath(identity.Peers),
 			Incarnation: filepath.Join(c.StateDir, incarnationFile),
 			Cgroup:      c.CgroupParent + "/guard",
 		},
@@ -174,6 +187,10 @@ func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
 	}
 	if err := l.standBy(c, exe); err != nil {
 		return nil, err
+	}
+	l.Config.Watchdog = &guard.Command{
+		Path: l.Guard, Argv: []string{programs.Guard, guard.WatchdogArg, filepath.Join(c.StateDir, GuardFile)},
+		Env: []string{}, Cgroup: c.CgroupParent + "/watchdog",
 	}
 	if e.Embedded() {
 		if err := e.Prepare(ctx); err != nil {

@@ -22,9 +22,10 @@ import (
 // store need of the network.
 type peerDialer struct {
 	dialer      *link.Dialer
-	keyring     *identity.Keyring
+	keyring     *liveKeyring
 	certificate func() (*tls.Certificate, error)
 	guardPort   int
+	nodePort    int
 }
 
 // Dial implements gossip.Dialer.
@@ -38,6 +39,14 @@ func (l *peerDialer) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, e
 
 // ProbeDaemon implements gossip.Prober.
 func (l *peerDialer) ProbeDaemon(ctx context.Context, m gossip.Member) error {
+	if m.Worker { // its node API is the daemon's only port of its own
+		d := tls.Dialer{Config: l.probeConfig(m)}
+		c, err := d.DialContext(ctx, "tcp", net.JoinHostPort(m.Addresses[0].String(), strconv.Itoa(l.nodePort)))
+		if err != nil {
+			return fmt.Errorf("probe the node API: %w", err)
+		}
+		return c.Close()
+	}
 	c, err := l.dialer.Dial(ctx, netip.AddrPortFrom(m.Addresses[0], m.Port).String(), link.Peer, m.ServerID)
 	if err != nil {
 		return err
@@ -48,20 +57,30 @@ func (l *peerDialer) ProbeDaemon(ctx context.Context, m gossip.Member) error {
 // ProbeGuard implements gossip.Prober.
 func (l *peerDialer) ProbeGuard(ctx context.Context, m gossip.Member) (crashing time.Duration, err error) {
 	addr := net.JoinHostPort(m.Addresses[0].String(), strconv.Itoa(l.guardPort))
-	st, err := guard.Probe(ctx, addr, &tls.Config{
+	st, err := guard.Probe(ctx, addr, l.probeConfig(m))
+	return st.CrashingFor, err
+}
+
+// probeConfig is the TLS configuration of a probe of m, whose certificate is a peer's or
+// that of a worker's server.
+func (l *peerDialer) probeConfig(m gossip.Member) *tls.Config {
+	authority := identity.Peers
+	if m.Worker {
+		authority = identity.Serving
+	}
+	return &tls.Config{
 		MinVersion:           tls.VersionTLS13,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return l.certificate() },
 		// A peer is known by its server id, not by the address it has today.
 		InsecureSkipVerify: true,
-		VerifyConnection:   func(s tls.ConnectionState) error { return l.verifyPeer(s, m.ServerID) },
-	})
-	return st.CrashingFor, err
+		VerifyConnection:   func(s tls.ConnectionState) error { return l.verifyPeer(s, m.ServerID, authority) },
+	}
 }
 
 // verifyPeer accepts only the peer want, whose certificate may have expired: a guard that
 // has run for a year is no reason to take its machine for dead.
-func (l *peerDialer) verifyPeer(s tls.ConnectionState, want member.ServerID) error {
-	if _, err := peerid.Verify(s.PeerCertificates, l.keyring.Pool(identity.Peers), time.Now()); err != nil {
+func (l *peerDialer) verifyPeer(s tls.ConnectionState, want member.ServerID, by identity.Authority) error {
+	if _, err := peerid.Verify(s.PeerCertificates, l.keyring.Load().Pool(by), time.Now()); err != nil {
 		return err
 	}
 	if id, err := peerid.ServerID(s.PeerCertificates[0]); err != nil || id != want {

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
@@ -57,6 +58,16 @@ func knowsPeer(ctx context.Context, s store.Store, fingerprint string) (bool, er
 	return view.Get(knownPeerKeys+fingerprint) != nil, nil
 }
 
+// isOnRecord reports whether a peer with that key is of the mesh now. The key is noted as known
+// once the peer is on record: who asks whether it was removed looks for the key first.
+func isOnRecord(ctx context.Context, peers peerClient, fingerprint string) (bool, error) {
+	all, err := peers.List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return false, fmt.Errorf("list peers: %w", err)
+	}
+	return slices.ContainsFunc(all.Items, func(p v1alpha1.Peer) bool { return p.Spec.Fingerprint == fingerprint }), nil
+}
+
 // readmitServer serves readmitPath.
 type readmitServer struct{ *joinServer }
 
@@ -66,7 +77,7 @@ func (s readmitServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s readmitServer) serveReadmission(r *http.Request) (any, error) {
-	reply := knownReply{Cluster: s.keyring.Cluster}
+	reply := knownReply{Cluster: s.keyring.Load().Cluster}
 	if fingerprint := r.URL.Query().Get("fingerprint"); r.Method == http.MethodGet {
 		if fingerprint == "" {
 			return reply, nil // it needs no quorum

@@ -33,6 +33,9 @@ func PlanRecovery(m *status.Mesh, here string) (*Recovery, error) {
 	var own, best *status.Peer
 	voters, answering := 0, 0
 	for i, p := range m.Peers {
+		if p.Worker { // it has no writes, and finds the mesh again
+			continue
+		}
 		if p.Votes() {
 			voters++
 		}

@@ -25,6 +25,7 @@ func TestAMeshIsRecoveredOnlyWithoutAQuorumAndFromTheLongestLog(t *testing.T) {
 		lost   string
 	}{
 		{"two of three are lost", status.Mesh{Peers: []status.Peer{voter("a", 2, 9), lost("b"), lost("c")}}, "", "b c"},
+		{"a worker has no part in it", status.Mesh{Peers: []status.Peer{voter("a", 2, 9), lost("b"), {Name: "w", Raft: "none", Worker: true}}}, "", "b"},
 		{"a quorum works", status.Mesh{Quorum: true, Peers: []status.Peer{voter("a", 2, 9)}}, "has a quorum", ""},
 		{"a quorum could", status.Mesh{Peers: []status.Peer{voter("a", 2, 9), voter("b", 2, 9), lost("c")}}, "2 of 3 voters answer", ""},
 		{"a peer without a vote has more", status.Mesh{Peers: []status.Peer{voter("a", 2, 8), lost("b"), lost("c"), spare}}, "d has writes that a lacks", ""},

@@ -113,7 +113,7 @@ func (p *peer) configForPeer(other identity.PeerAddress) *rest.Config {
 	admin := p.certs.currentPair(identity.UseAdmin)
 	return &rest.Config{
 		Host: "https://" + other.Address, Timeout: 10 * time.Second,
-		TLSClientConfig: rest.TLSClientConfig{CAData: p.keyring.CAPEM(identity.Serving), CertData: admin.Chain, KeyData: admin.Key},
+		TLSClientConfig: rest.TLSClientConfig{CAData: p.keyring.Load().CAPEM(identity.Serving), CertData: admin.Chain, KeyData: admin.Key},
 	}
 }
 
@@ -181,6 +181,9 @@ func (p *peer) saveSeeds(all []*v1alpha1.Peer) error {
 	now := *p.record
 	now.Seeds = nil
 	for _, one := range all {
+		if one.Spec.Class == v1alpha1.Worker {
+			continue // it can tell nothing of the mesh
+		}
 		if one.Name != string(p.record.Name) {
 			now.Seeds = append(now.Seeds, addressOf(*one))
 		} else if one.Spec.ServerID == string(p.record.ServerID) && p.store.Verified() {

@@ -9,7 +9,7 @@ import (
 
 // The process may end at any moment after the data turned out to be wrong.
 func TestThatAPeerMustBecomeAnotherServerIsKeptUntilTheMeshWorksWithIt(t *testing.T) {
-	p := &peer{Config: Config{DataDir: t.TempDir()}, record: &record{Name: "a", ServerID: "old"}}
+	p := &peer{node: node{Config: Config{DataDir: t.TempDir()}, record: &record{Name: "a", ServerID: "old"}}}
 	next := func() string {
 		t.Helper()
 		r, err := loadRecord(p.DataDir)

@@ -16,6 +16,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/status"
 )
 
@@ -86,7 +87,7 @@ func (l *leaving) findHelpers(ctx context.Context, cfg *rest.Config) error {
 	}
 	known := false
 	for _, p := range all.Items {
-		if known = known || p.Name == l.name; p.Name != l.name && len(p.Spec.Addresses) > 0 {
+		if known = known || p.Name == l.name; p.Name != l.name && p.Spec.Class != v1alpha1.Worker && len(p.Spec.Addresses) > 0 {
 			other := rest.CopyConfig(cfg)
 			other.Host = "https://" + hostPort(p)
 			l.addHelper(other)
@@ -161,13 +162,13 @@ func describeFate(pods []corev1.Pod, bound map[types.NamespacedName]bool) string
 	}
 	var parts []string
 	if moved > 0 {
-		parts = append(parts, fmt.Sprintf("started anew on other machines, without what they had on its disk: %d of the pods", moved))
+		parts = append(parts, fmt.Sprintf("pods that start anew on other machines, without what they had on its disk: %d", moved))
 	}
 	if len(waiting) > 0 {
-		parts = append(parts, "Pending without their volumes, which are on its disk: "+strings.Join(waiting, ", ")+" (deleting claim and pod gives the data up)")
+		parts = append(parts, "pods that stay Pending without their volumes, which are on its disk: "+strings.Join(waiting, ", ")+" (deleting claim and pod gives the data up)")
 	}
 	if len(lost) > 0 {
-		parts = append(parts, "lost, for no workload makes them anew: "+strings.Join(lost, ", "))
+		parts = append(parts, "pods that are lost, for no workload makes them anew: "+strings.Join(lost, ", "))
 	}
 	return strings.Join(parts, "; ")
 }

@@ -11,6 +11,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore"
 )
 
@@ -52,6 +53,9 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 	if err := r.chooseAddresses(&c); err != nil {
 		return err
 	}
+	if r.Worker {
+		return runWorker(ctx, c, r, version, log)
+	}
 	keyring, err := c.keyringDir().Load()
 	if err != nil {
 		return &configError{err}
@@ -59,27 +63,40 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 	if err := carryOutRecovery(c, r, keyring); err != nil {
 		return err
 	}
-	certs := &certificates{config: c, record: r, keyring: keyring, log: log.With("component", "certificates")}
-	if err := certs.renewDue(ctx); err != nil {
-		return err
-	}
+	live := newLiveKeyring(keyring)
+	certs := &certificates{config: c, record: r, keyring: live, log: log.With("component", "certificates")}
 	r.Settings.overrideFlags(&c)
-	p := &peer{Config: c, record: r, keyring: keyring, certs: certs, version: version, log: log, troubles: newTroubles()}
+	p := &peer{
+		node:    node{Config: c, record: r, version: version, log: log, troubles: newTroubles()},
+		keyring: live, certs: certs, links: &link.Links{},
+	}
 	p.failures = newFailures(c.StateDir)
-	if err := p.writeIncarnation(); err != nil {
+	if err := p.writeIncarnation(keyring.Cluster.Incarnation); err != nil {
 		return err
 	}
 	if p.sockets, err = guard.InheritedSockets(); err != nil {
 		return err
 	}
 	go p.servePulse(ctx)
+	if waitForClock(ctx, keyring.Signer(identity.Peers).Cert.NotBefore, log, p.failures.reporterFor("clock")) != nil {
+		return nil //nolint:nilerr // ctx has ended
+	}
+	if err := certs.renewDue(ctx); err != nil {
+		return err
+	}
 	log.InfoContext(ctx, "peer starts", "peer", r.Name, "version", version, "addresses", c.Addresses)
 	return p.runOrRejoin(ctx)
 }
 
 // runOrRejoin runs the peer, or makes it a new server of the store if it cannot be the old one.
 func (p *peer) runOrRejoin(ctx context.Context) error {
-	recovered := p.findRecoveredMesh(ctx)
+	// Before anything else: the others do not speak to a peer by old keys.
+	if removed, err := p.catchUpKeys(ctx, p.useKeyringAtStart); err != nil {
+		return err
+	} else if removed {
+		return p.endRemovedPeer(ctx)
+	}
+	recovered := p.findRecoveredMesh(ctx, nil)
 	if recovered != nil { // from now on only that mesh is asked
 		p.record.Seeds = []identity.PeerAddress{recovered.at}
 	}
@@ -88,6 +105,10 @@ func (p *peer) runOrRejoin(ctx context.Context) error {
 		return p.endRemovedPeer(ctx)
 	case standingForgotten:
 		if err := p.askReadmission(ctx); err != nil {
+			return err
+		}
+	case standingWorker:
+		if err := p.restoreOwnSpec(ctx); err != nil {
 			return err
 		}
 	case standingRecorded, standingUnclear:
@@ -153,21 +174,21 @@ func (p *peer) servePulse(ctx context.Context) {
 }
 
 // replaceEngine has the guard replace a containerd that hangs. The containers go on.
-func (p *peer) replaceEngine(ctx context.Context) {
-	if !p.engine.Embedded() {
+func (n *node) replaceEngine(ctx context.Context) {
+	if !n.engine.Embedded() {
 		return
 	}
-	if _, err := guard.Ask(ctx, p.StateDir, guard.ReplaceEngine); err != nil {
-		p.log.WarnContext(ctx, "containerd does not answer and cannot be replaced", "err", err)
+	if _, err := guard.Ask(ctx, n.StateDir, guard.ReplaceEngine); err != nil {
+		n.log.WarnContext(ctx, "containerd does not answer and cannot be replaced", "err", err)
 		return
 	}
-	p.log.ErrorContext(ctx, "containerd hangs and is replaced")
+	n.log.ErrorContext(ctx, "containerd hangs and is replaced")
 }
 
 // writeIncarnation writes the file from which the guard tells other peers the incarnation.
-func (p *peer) writeIncarnation() error {
-	path := filepath.Join(p.StateDir, incarnationFile)
-	if err := os.WriteFile(path, []byte(p.keyring.Cluster.Incarnation), 0o600); err != nil {
+func (n *node) writeIncarnation(incarnation string) error {
+	path := filepath.Join(n.StateDir, incarnationFile)
+	if err := os.WriteFile(path, []byte(incarnation), 0o600); err != nil {
 		return fmt.Errorf("write incarnation: %w", err)
 	}
 	return nil

@@ -16,7 +16,9 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/role"
+	"skein.dev/skein/api/rotation"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/backup"
 	"skein.dev/skein/gossip"
 	"skein.dev/skein/raftstore"
 )
@@ -36,8 +38,12 @@ type statusServer struct {
 	nodes    listers.NodeLister
 	apiOnly  func(peer string) bool
 	records  func() map[member.Name]string // peers on record and their addresses
+	certs    *certificates
 	troubles *troubles
+	backups  *backup.Server
 	log      *slog.Logger
+
+	fencingTime time.Duration
 }
 
 func (s *statusServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -84,14 +90,39 @@ func (s *statusServer) collectStatus(ctx context.Context) *status.Mesh {
 		row := status.Peer{
 			Name: string(p.Name), ServerID: string(p.ServerID), Address: address, Version: p.Version,
 			Health: string(p.State), Since: p.Since, Stranger: !recorded && len(records) > 0,
-			Raft: raftPart(st, p.ServerID), APIOnly: s.apiOnly(string(p.Name)),
+			Raft: raftPart(st, p.ServerID), Vote: conditions[st.Leader].Votes[p.ServerID], APIOnly: s.apiOnly(string(p.Name)), Worker: p.Worker,
+		}
+		if p.Name == s.self {
+			row.CertificateExpires = s.certs.firstExpiry()
+		}
+		if p.State == member.Dead {
+			row.FencedAt = losses{s.store}.findFenced(p.Name, s.fencingTime)
 		}
 		describeStore(&row, p.ServerID, conditions)
 		s.describeNode(&row)
 		m.Peers = append(m.Peers, row)
 	}
+	m.Backups = s.describeBackups(ctx)
+	if r, err := readRotation(s.store.Local()); err == nil && r != nil {
+		var now rotation.Status
+		if summarizeRotation(r, &now); now.UnderWay() {
+			m.Rotation = now.String()
+		}
+	}
 	m.Diagnose(time.Now())
 	return m
+}
+
+// describeBackups returns how it goes with the backups, nil if none are made.
+func (s *statusServer) describeBackups(ctx context.Context) *status.Backups {
+	st, err := s.backups.ReadState(ctx)
+	if err != nil {
+		return &status.Backups{Problem: err.Error()}
+	}
+	if st.Schedule == nil {
+		return nil
+	}
+	return &status.Backups{Location: st.Schedule.Location, Newest: st.Newest(), Problem: st.Problem}
 }
 
 // askPeers finds out whether there is a quorum, and how the stores of the peers are.
@@ -112,6 +143,9 @@ func (s *statusServer) askPeers(ctx context.Context, peers []member.Peer) (quoru
 	var mu sync.Mutex
 	conditions = map[member.ServerID]raftstore.Condition{}
 	for _, p := range peers {
+		if p.Worker {
+			continue // it has no store
+		}
 		all.Go(func() {
 			ctx, cancel := within(p.State == member.Alive)
 			defer cancel()
@@ -145,15 +179,15 @@ func describeStore(row *status.Peer, id member.ServerID, conditions map[member.S
 		row.Diverged = row.Diverged || slices.Contains(c.Diverged, id)
 	}
 	c, answers := conditions[id]
-	row.Answers, row.Frozen = answers, c.Frozen
+	row.Answers, row.Frozen, row.Clock = answers, c.Frozen, c.Clock
 	if answers && c.LogEnd.Index > 0 {
 		row.LogEnd = &c.LogEnd
 	}
 	if c.Dir != "" {
 		row.Log = filepath.Join(strings.TrimSuffix(c.Dir, raftDir), LogFile)
 	}
-	if c.Size > 0 || c.Full {
-		row.Disk = &status.Disk{FreeBytes: c.Free, SizeBytes: c.Size, Full: c.Full}
+	if c.Size > 0 || c.Full || c.DiskError != "" {
+		row.Disk = &status.Disk{FreeBytes: c.Free, SizeBytes: c.Size, Full: c.Full, Error: c.DiskError}
 	}
 }
 

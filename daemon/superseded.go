@@ -25,11 +25,12 @@ type recoveredMesh struct {
 // wait longer for peers that are lost.
 const recoveredWithin = 300 * time.Millisecond
 
-// findRecoveredMesh asks all other peers for the mesh's incarnation, and returns the latest if
-// it is later than this peer's, else nil. It needs no quorum.
-func (p *peer) findRecoveredMesh(ctx context.Context) *recoveredMesh {
+// findRecoveredMesh asks the other peers for the mesh's incarnation, and returns the latest if
+// it is later than this peer's, else nil. It needs no quorum. Those that are Alive in gossip
+// are of this incarnation, and are not asked.
+func (p *peer) findRecoveredMesh(ctx context.Context, gossip []member.Peer) *recoveredMesh {
 	p.recordMu.Lock()
-	others := slices.Clone(p.record.Seeds)
+	others := withoutAlive(p.record.Seeds, gossip)
 	p.recordMu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, recoveredWithin)
 	defer cancel()
@@ -42,13 +43,20 @@ func (p *peer) findRecoveredMesh(ctx context.Context) *recoveredMesh {
 		}()
 	}
 	var latest *recoveredMesh
-	newest := p.keyring.Cluster
+	newest := p.keyring.Load().Cluster
 	for range others {
 		if r := <-replies; r.cluster.Supersedes(newest) {
 			latest, newest = &r, r.cluster
 		}
 	}
 	return latest
+}
+
+// withoutAlive returns the peers that gossip does not know to be Alive.
+func withoutAlive(all []identity.PeerAddress, gossip []member.Peer) []identity.PeerAddress {
+	return slices.DeleteFunc(slices.Clone(all), func(a identity.PeerAddress) bool {
+		return slices.ContainsFunc(gossip, func(g member.Peer) bool { return g.Name == a.Name && g.State == member.Alive })
+	})
 }
 
 // joinRecoveredMesh makes this peer a new server of the store of its mesh in a later
@@ -66,8 +74,10 @@ func (p *peer) joinRecoveredMesh(ctx context.Context, r *recoveredMesh) error {
 	return p.keyringDir().SetCluster(r.cluster)
 }
 
-// missesPeers reports whether another peer does not answer: it may be of a later incarnation,
-// and refuse this one.
+// missesPeers reports whether another full peer does not answer: it may be of a later
+// incarnation, and refuse this one.
 func (p *peer) missesPeers() bool {
-	return slices.ContainsFunc(p.pool.Peers(), func(one member.Peer) bool { return one.State != member.Alive && one.State != member.Left })
+	return slices.ContainsFunc(p.pool.Peers(), func(one member.Peer) bool {
+		return !one.Worker && one.State != member.Alive && one.State != member.Left
+	})
 }

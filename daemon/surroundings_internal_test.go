@@ -95,9 +95,9 @@ func TestWhatBecomesOfThePodsOfALostMachine(t *testing.T) {
 	db.Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data-db-0"}}}}
 	pods := []corev1.Pod{*podOf("web", set("ReplicaSet")), *podOf("agent", set("DaemonSet")), *podOf("lone", nil), *done, *db}
 	bound := map[types.NamespacedName]bool{{Namespace: db.Namespace, Name: "data-db-0"}: true}
-	want := "started anew on other machines, without what they had on its disk: 1 of the pods; " +
-		"Pending without their volumes, which are on its disk: default/db-0 (deleting claim and pod gives the data up); " +
-		"lost, for no workload makes them anew: default/lone"
+	want := "pods that start anew on other machines, without what they had on its disk: 1; " +
+		"pods that stay Pending without their volumes, which are on its disk: default/db-0 (deleting claim and pod gives the data up); " +
+		"pods that are lost, for no workload makes them anew: default/lone"
 	if got := describeFate(pods, bound); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

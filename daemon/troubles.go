@@ -88,10 +88,10 @@ func firstLine(err error) string {
 
 // showTroubles keeps the conditions of the peer's Node true to t. A Node that
 // never had a trouble has none of them.
-func (p *peer) showTroubles(ctx context.Context) error {
+func (n *node) showTroubles(ctx context.Context) error {
 	for {
-		if err := p.writeTroubles(ctx); err != nil {
-			p.log.DebugContext(ctx, "cannot write the node's conditions yet", "err", err)
+		if err := n.writeTroubles(ctx); err != nil {
+			n.log.DebugContext(ctx, "cannot write the node's conditions yet", "err", err)
 			if sleep.For(ctx, 5*time.Second) != nil {
 				return nil //nolint:nilerr // ctx has ended
 			}
@@ -100,14 +100,14 @@ func (p *peer) showTroubles(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-p.troubles.changed:
+		case <-n.troubles.changed:
 		}
 	}
 }
 
-func (p *peer) writeTroubles(ctx context.Context) error {
-	node, err := p.informers.Core().V1().Nodes().Lister().Get(string(p.record.Name))
-	want := p.troubles.nodeConditions(time.Now())
+func (n *node) writeTroubles(ctx context.Context) error {
+	node, err := n.informers.Core().V1().Nodes().Lister().Get(string(n.record.Name))
+	want := n.troubles.nodeConditions(time.Now())
 	if apierrors.IsNotFound(err) && want[0].Status == corev1.ConditionFalse {
 		return nil // the kubelet has not made it yet
 	}
@@ -121,7 +121,7 @@ func (p *peer) writeTroubles(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("encode conditions: %w", err)
 	}
-	if _, err := p.client.CoreV1().Nodes().PatchStatus(ctx, node.Name, patch); err != nil {
+	if _, err := n.client.CoreV1().Nodes().PatchStatus(ctx, node.Name, patch); err != nil {
 		return fmt.Errorf("write conditions of own node: %w", err)
 	}
 	return nil

@@ -1,35 +1,108 @@
 package daemon
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/localdisk"
 )
 
-// CountVolumes returns how many pods' volumes are on the disk of the peer.
-func CountVolumes(c Config) int {
-	entries, err := os.ReadDir(filepath.Join(c.DataDir, volumesDir))
-	if err != nil {
-		return 0 // never had any
+// volumesPath returns the directory of pods' volumes.
+func (c Config) volumesPath() string {
+	if c.VolumesDir != "" {
+		return c.VolumesDir
 	}
-	n := 0
-	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), ".") { // snapshots, and what is not finished
-			n++
+	return filepath.Join(c.DataDir, volumesDir)
+}
+
+// checkVolumesDir returns why a new peer cannot have its volumes where it is told to. It must
+// be seen whether their disk is mounted: the directory is missing then, and none is made.
+func checkVolumesDir(dir string) error {
+	if dir == "" {
+		return nil
+	}
+	info, err := os.Stat(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return hint.Add(fmt.Errorf("volumes-dir %s: there is no such directory", dir), "mount its disk, and make it there")
+	case err != nil:
+		return fmt.Errorf("volumes-dir: %w", err)
+	case !info.IsDir():
+		return fmt.Errorf("volumes-dir %s: it is no directory", dir)
+	case !onSameDisk(dir, filepath.Dir(dir)):
+		below := filepath.Join(dir, "skein")
+		return hint.Add(
+			fmt.Errorf("volumes-dir %s: a disk is mounted there; while it is not, the volumes would seem to be gone", dir),
+			fmt.Sprintf("take a directory on that disk: `mkdir %s` and --volumes-dir %s", below, below),
+		)
+	}
+	return nil
+}
+
+// checkMove returns an error if the peer was told to have its volumes elsewhere than before,
+// and they are still there, or cannot be where they are to be.
+func (c Config) checkMove(before Config) error {
+	from, to := before.volumesPath(), c.volumesPath()
+	if from == to {
+		return nil
+	}
+	if n := CountVolumes(before); n > 0 {
+		return hint.Add(
+			fmt.Errorf("volumes-dir %s: pods have volumes (%d) in %s", to, n, from),
+			fmt.Sprintf("say `skein stop --all`, and move all that is in it: `cp -a %s/. %s && rm -r %s`", from, to, from),
+		)
+	}
+	return checkVolumesDir(c.VolumesDir)
+}
+
+// onSameDisk reports whether two paths are on one file system. A path that is not there is on
+// none.
+func onSameDisk(a, b string) bool {
+	var at, other unix.Stat_t
+	return unix.Stat(a, &at) == nil && unix.Stat(b, &other) == nil && at.Dev == other.Dev
+}
+
+// volumesReserve returns how many bytes volumes leave free on their disk: on that of the node,
+// as much as it needs to take pods.
+func (c Config) volumesReserve(capacity int64) int64 {
+	if !onSameDisk(c.volumesPath(), c.DataDir) {
+		return 0
+	}
+	return c.diskReserve(capacity)
+}
+
+// runVolumes serves the machine's own volumes. Their directory is made only where it is the
+// peer's own.
+func (n *node) runVolumes(ctx context.Context) error {
+	if n.VolumesDir == "" {
+		if err := os.MkdirAll(n.volumesPath(), 0o700); err != nil {
+			return fmt.Errorf("make directory of volumes: %w", err)
 		}
 	}
-	return n
+	return n.volumes.Run(ctx)
 }
+
+// CountVolumes returns how many pods' volumes and snapshots of them are on the disk of the peer.
+func CountVolumes(c Config) int { return localdisk.CountVolumes(c.volumesPath()) }
 
 // RemoveData removes the data directory of a peer that has ended, but the pods' volumes only
 // if that is asked for: there may be no other copy. A call that was cut off can be
 // repeated: what is left is that of a peer which is gone, up to the last file.
 func RemoveData(c Config, withVolumes bool) error {
 	_ = (&Farewell{Since: time.Now()}).write(c.DataDir) // where the disk is full, half a peer is left if this is cut off
+	if withVolumes {                                    // they may be elsewhere, in whole or in part
+		if err := localdisk.DeleteAll(c.volumesPath()); err != nil {
+			return err
+		}
+	}
 	entries, err := os.ReadDir(c.DataDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("list data directory: %w", err)

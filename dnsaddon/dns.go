@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"os"
 	"strings"
@@ -41,6 +42,8 @@ type Config struct {
 	// Given are open UDP and TCP sockets of a process that outlives this one. If
 	// there are any, no others are opened, and they stay open after Run.
 	Given []*os.File
+	// Limit bounds the TCP connections that are accepted; nil means no bound.
+	Limit func(net.Listener) net.Listener
 	// Relieve, if set, stops another process that may be answering on the same
 	// sockets. Run reads from them only once the index is filled, and calls
 	// Relieve then. It may block until ctx ends.
@@ -102,6 +105,9 @@ func New(c Config) (*DNS, error) {
 func (c *Config) setDefaults() {
 	if c.Kit.Log == nil {
 		c.Kit.Log = slog.New(slog.DiscardHandler)
+	}
+	if c.Limit == nil {
+		c.Limit = func(l net.Listener) net.Listener { return l }
 	}
 	if c.Domain == "" {
 		c.Domain = "cluster.local"

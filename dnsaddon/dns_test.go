@@ -24,6 +24,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/member/membertest"
 	"skein.dev/skein/dnsaddon"
+	"skein.dev/skein/link"
 )
 
 // server is a running add-on.
@@ -385,5 +386,34 @@ func TestWhatIsNoQuestionGetsItsError(t *testing.T) {
 	m.IsEdns0().SetVersion(7)
 	if r := s.exchange(t, "udp", m); r.Rcode != dns.RcodeBadVers {
 		t.Errorf("edns 7: %s", dns.RcodeToString[r.Rcode])
+	}
+}
+
+func TestAPodThatOpensConnectionsWithoutEndCrowdsOutItsOwn(t *testing.T) {
+	const most = 8
+	s := start(t, true, dnsaddon.Config{Limit: link.NewClients(most, most).Limit})
+	var open []*dns.Conn
+	for range 4 * most {
+		conn, err := dns.DialTimeout("tcp", s.addr, 8*time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		open = append(open, conn)
+	}
+	version := new(dns.Msg).SetQuestion("dns-version.cluster.local.", dns.TypeTXT)
+	if m := s.exchange(t, "tcp", version); m.Rcode != dns.RcodeSuccess {
+		t.Errorf("a new client gets %s", dns.RcodeToString[m.Rcode])
+	}
+	answered := 0
+	for _, conn := range open {
+		if conn.WriteMsg(version) == nil {
+			if _, err := conn.ReadMsg(); err == nil {
+				answered++
+			}
+		}
+	}
+	if answered > most {
+		t.Errorf("%d connections were kept, want %d at most", answered, most)
 	}
 }

@@ -186,7 +186,7 @@ func (d *DNS) serveTCP(ctx context.Context, l net.Listener) error {
 		fitToTransport(m, req, false)
 		_ = w.WriteMsg(m) // the client may be gone
 	})
-	srv := &dns.Server{Listener: l, Net: "tcp", Handler: handler}
+	srv := &dns.Server{Listener: d.cfg.Limit(l), Net: "tcp", Handler: handler}
 	done := make(chan struct{})
 	started := make(chan struct{})
 	srv.NotifyStartedFunc = func() { close(started) }

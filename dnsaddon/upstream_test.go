@@ -78,14 +78,7 @@ func (u *resolverConfig) ServeDNS(w dns.ResponseWriter, req *dns.Msg) {
 
 func startUpstream(tb testing.TB) *resolverConfig {
 	tb.Helper()
-	pc, err := net.ListenPacket("udp4", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
-	l, err := net.Listen("tcp4", pc.LocalAddr().String())
-	if err != nil {
-		tb.Fatal(err)
-	}
+	pc, l := listenOnBoth(tb)
 	u := &resolverConfig{addr: netip.MustParseAddrPort(pc.LocalAddr().String())}
 	for _, s := range []*dns.Server{{PacketConn: pc, Handler: u}, {Listener: l, Handler: u}} {
 		go func() { _ = s.ActivateAndServe() }()

@@ -146,7 +146,7 @@ func (b *blobReader) openBody() error {
 // requestBlob asks a peer for content from offset on.
 func (x *Exchange) requestBlob(ctx context.Context, peer string, blob ocispec.Descriptor, offset int64) (io.ReadCloser, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+peer+"/blob/"+blob.Digest.String(), nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+peer+x.cfg.Prefix+"/blob/"+blob.Digest.String(), nil)
 	if err != nil {
 		cancel()
 		return nil, err

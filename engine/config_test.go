@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"net"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -125,6 +126,20 @@ func TestAnExternalRuntimeNeedsNoProcess(t *testing.T) {
 	}
 	if got := e.CNIConfDir(); got != "/etc/cni/net.d" {
 		t.Errorf("the pod network is configured in %q, where it does not look", got)
+	}
+}
+
+func TestAnEngineThatAcceptsAndNeverAnswersIsFound(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "hung.sock")
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "unix", socket) // the kernel accepts connections, nobody reads them
+	must(t, err)
+	defer l.Close()
+	e, err := engine.New(engine.Config{Endpoint: socket})
+	must(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	if err := e.Probe(ctx); err == nil || !strings.Contains(err.Error(), socket+" accepts connections and does not answer") {
+		t.Errorf("an engine that hangs: %v", err)
 	}
 }
 

@@ -102,7 +102,7 @@ func (c *Copies) compareOwn(ctx context.Context) error {
 
 // askPeer reads a peer's reply to a request into reply.
 func (x *Exchange) askPeer(ctx context.Context, peer, path string, reply any) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+peer+path, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+peer+x.cfg.Prefix+path, nil)
 	if err != nil {
 		return err
 	}

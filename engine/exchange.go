@@ -9,10 +9,12 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
 	containerd "github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/errdefs"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -45,8 +47,11 @@ type Exchange struct {
 // ExchangeConfig connects an Exchange with the other peers.
 type ExchangeConfig struct {
 	Engine *Engine
-	// Listener yields the connections of other peers, and only of these.
+	// Listener yields the connections of other peers, and only of these; nil: this machine
+	// gives nothing.
 	Listener net.Listener
+	// Prefix comes before all paths that the others are asked for; may be empty.
+	Prefix string
 	// Peers returns the names of the other peers that answer now.
 	Peers func() []string
 	// Dial connects to the listener of the peer of that name.
@@ -57,8 +62,8 @@ type ExchangeConfig struct {
 
 // NewExchange checks cfg. It connects to nothing.
 func NewExchange(cfg ExchangeConfig) (*Exchange, error) {
-	if cfg.Engine == nil || cfg.Listener == nil || cfg.Peers == nil || cfg.Dial == nil {
-		return nil, errors.New("exchange images: engine, listener, peers or dialer is missing")
+	if cfg.Engine == nil || cfg.Peers == nil || cfg.Dial == nil {
+		return nil, errors.New("exchange images: engine, peers or dialer is missing")
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -86,12 +91,13 @@ func (x *Exchange) Metrics() prometheus.Collector { return x.received }
 
 // Run serves other peers until ctx ends.
 func (x *Exchange) Run(ctx context.Context) error {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /image", x.serveImage)
-	mux.HandleFunc("GET /images", x.serveImported)
-	mux.HandleFunc("GET /blob/{digest}", x.serveBlob)
+	if x.cfg.Listener == nil {
+		x.catchUp(ctx)
+		<-ctx.Done()
+		return nil
+	}
 	srv := &http.Server{
-		Handler: mux, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute,
+		Handler: x.newHandler(func(images.Image) bool { return true }), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute,
 		ErrorLog: slog.NewLogLogger(x.cfg.Log.Handler(), slog.LevelDebug),
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -106,6 +112,21 @@ func (x *Exchange) Run(ctx context.Context) error {
 	return nil
 }
 
+// ImportedHandler serves the images that were imported, and their content: every pod may use
+// them. Those that came from a registry it does not, for that may have asked for a password.
+func (x *Exchange) ImportedHandler() http.Handler {
+	return x.newHandler(func(img images.Image) bool { return !readImportTime(img).IsZero() })
+}
+
+// newHandler serves the images for which may is true.
+func (x *Exchange) newHandler(may func(images.Image) bool) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /image", func(w http.ResponseWriter, r *http.Request) { x.serveImage(w, r, may) })
+	mux.HandleFunc("GET /images", x.serveImported)
+	mux.HandleFunc("GET /blob/{digest}", func(w http.ResponseWriter, r *http.Request) { x.serveBlob(w, r, may) })
+	return mux
+}
+
 // copyOffer describes the image that a peer has under the name it was asked for.
 type copyOffer struct {
 	Target ocispec.Descriptor `json:"target"`
@@ -114,7 +135,7 @@ type copyOffer struct {
 }
 
 // serveImage tells which content the image of a name has here.
-func (x *Exchange) serveImage(w http.ResponseWriter, r *http.Request) {
+func (x *Exchange) serveImage(w http.ResponseWriter, r *http.Request, may func(images.Image) bool) {
 	client, err := x.cfg.Engine.openContainerd()
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -122,6 +143,9 @@ func (x *Exchange) serveImage(w http.ResponseWriter, r *http.Request) {
 	}
 	defer client.Close()
 	img, err := client.ImageService().Get(r.Context(), r.URL.Query().Get("name"))
+	if err == nil && !may(img) {
+		err = errdefs.ErrNotFound
+	}
 	if err != nil {
 		refuseRequest(w, err)
 		return
@@ -129,8 +153,9 @@ func (x *Exchange) serveImage(w http.ResponseWriter, r *http.Request) {
 	writeReply(w, copyOffer{Target: img.Target, Imported: readImportTime(img)})
 }
 
-// serveBlob sends content, or the range of it that the request asks for.
-func (x *Exchange) serveBlob(w http.ResponseWriter, r *http.Request) {
+// serveBlob sends content, or the range of it that the request asks for, if it belongs to an
+// image for which may is true.
+func (x *Exchange) serveBlob(w http.ResponseWriter, r *http.Request, may func(images.Image) bool) {
 	want, err := digest.Parse(r.PathValue("digest"))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -142,6 +167,10 @@ func (x *Exchange) serveBlob(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer client.Close()
+	if !belongsToImage(r.Context(), client, want, may) {
+		refuseRequest(w, errdefs.ErrNotFound)
+		return
+	}
 	blob, err := client.ContentStore().ReaderAt(r.Context(), ocispec.Descriptor{Digest: want})
 	if err != nil {
 		refuseRequest(w, err)
@@ -160,6 +189,34 @@ func (x *Exchange) serveBlob(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/octet-stream")
 	section := io.NewSectionReader(blob, 0, blob.Size())
 	http.ServeContent(w, r, "", time.Time{}, &bufferedSection{section, bufio.NewReaderSize(section, sendBuffer)})
+}
+
+// belongsToImage reports whether the content is part of an image for which may is true.
+func belongsToImage(ctx context.Context, client *containerd.Client, content digest.Digest, may func(images.Image) bool) bool {
+	all, err := client.ImageService().List(ctx)
+	if err != nil {
+		return false
+	}
+	if !slices.ContainsFunc(all, func(img images.Image) bool { return !may(img) }) {
+		return true // whatever there is
+	}
+	store, found := client.ContentStore(), false
+	look := images.HandlerFunc(func(ctx context.Context, part ocispec.Descriptor) ([]ocispec.Descriptor, error) {
+		if found = found || part.Digest == content; found {
+			return nil, images.ErrStopHandler
+		}
+		parts, err := images.Children(ctx, store, part)
+		if errdefs.IsNotFound(err) {
+			return nil, nil // of another platform
+		}
+		return parts, err
+	})
+	for _, img := range all {
+		if may(img) {
+			_ = images.Walk(ctx, look, img.Target) // it ends with an error when the content is found
+		}
+	}
+	return found
 }
 
 func refuseRequest(w http.ResponseWriter, err error) {

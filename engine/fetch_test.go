@@ -9,8 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -22,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/engine"
+	"skein.dev/skein/network/ns"
 )
 
 // serveRegistry is a registry on the loopback of the node, and has the image
@@ -70,27 +69,17 @@ func (n *node) serveRegistry(t *testing.T) string {
 
 // listen listens on the loopback of the node's network.
 func (n *node) listen() (l net.Listener, err error) {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
-		var ns *os.File
-		if ns, err = os.Open(fmt.Sprintf("/proc/%d/ns/net", n.holder)); err != nil {
-			return
+	err = ns.Do(fmt.Sprintf("/proc/%d/ns/net", n.holder), func() error {
+		lo, err := netlink.LinkByName("lo")
+		if err != nil {
+			return err
 		}
-		defer ns.Close()
-		if err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
-			return
+		if err := netlink.LinkSetUp(lo); err != nil {
+			return err
 		}
-		lo, find := netlink.LinkByName("lo")
-		if err = find; err != nil {
-			return
-		}
-		if err = netlink.LinkSetUp(lo); err == nil {
-			l, err = net.Listen("tcp", "127.0.0.1:0")
-		}
-	}()
-	<-done
+		l, err = net.Listen("tcp", "127.0.0.1:0")
+		return err
+	})
 	return l, err
 }
 

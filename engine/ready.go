@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
@@ -19,6 +21,26 @@ func (e *Engine) Ready(ctx context.Context) error {
 		return err
 	}
 	return e.EnsurePause(ctx)
+}
+
+// Probe asks the runtime once and returns why it does not answer.
+func (e *Engine) Probe(ctx context.Context) error {
+	socket, err := (&net.Dialer{}).DialContext(ctx, "unix", socketPath(e.Endpoint())) // gRPC would try for long and write about it
+	if err != nil {
+		return err
+	}
+	if err := socket.Close(); err != nil {
+		return err
+	}
+	conn, err := e.dialRuntime()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if _, err := runtimeapi.NewRuntimeServiceClient(conn).Version(ctx, &runtimeapi.VersionRequest{}); err != nil {
+		return fmt.Errorf("%s accepts connections and does not answer: %s", socketPath(e.Endpoint()), status.Convert(err).Message())
+	}
+	return nil
 }
 
 // waitUntilReady waits until the runtime reports that it is ready.

@@ -131,5 +131,9 @@ func (d delegate) NotifyUpdate(n *memberlist.Node) { d.NotifyJoin(n) }
 
 // NotifyLeave implements memberlist.EventDelegate.
 func (d delegate) NotifyLeave(n *memberlist.Node) {
-	d.p.queueEvent(view.Lost{Name: member.Name(n.Name)})
+	lost := view.Lost{Name: member.Name(n.Name)}
+	if m, err := decodeMeta(n); err == nil {
+		lost.Boot = m.Boot
+	}
+	d.p.queueEvent(lost)
 }

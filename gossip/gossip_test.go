@@ -159,28 +159,34 @@ func TestPlannedRestartIsNeverSuspected(t *testing.T) {
 	})
 }
 
+// losePackets loses every fifth packet for a while, in which no peer may be given up.
+func (m *mesh) losePackets(d time.Duration) {
+	m.t.Helper()
+	m.awaitAllAlive(10 * time.Second)
+	m.f.mu.Lock()
+	m.f.loss = 0.2
+	m.f.mu.Unlock()
+	for range d / time.Second {
+		time.Sleep(time.Second)
+		for by := range m.pools {
+			for of := range m.pools {
+				if s := m.state(of, by); s == member.Dead || s == member.Restarting || s == member.Left {
+					m.t.Fatalf("n%d sees n%d as %s", by+1, of+1, s)
+				}
+			}
+		}
+	}
+	m.f.mu.Lock()
+	m.f.loss = 0
+	m.f.mu.Unlock()
+	m.awaitAllAlive(10 * time.Second)
+}
+
 func TestLossyNetworkKillsNobody(t *testing.T) {
 	for seed := range seedCount(t)/20 + 1 {
 		synctest.Test(t, func(t *testing.T) {
 			m := newMesh(t, 5, seed)
-			m.awaitAllAlive(10 * time.Second)
-			m.f.mu.Lock()
-			m.f.loss = 0.2
-			m.f.mu.Unlock()
-			for range 60 {
-				time.Sleep(time.Second)
-				for by := range m.pools {
-					for of := range m.pools {
-						if s := m.state(of, by); s == member.Dead || s == member.Restarting || s == member.Left {
-							t.Fatalf("n%d sees n%d as %s", by+1, of+1, s)
-						}
-					}
-				}
-			}
-			m.f.mu.Lock()
-			m.f.loss = 0
-			m.f.mu.Unlock()
-			m.awaitAllAlive(10 * time.Second)
+			m.losePackets(time.Minute)
 			m.stopAll()
 		})
 	}

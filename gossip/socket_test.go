@@ -159,6 +159,7 @@ func TestPeersMeetLoseAndFindEachOtherOverTheOnePort(t *testing.T) {
 	// It comes back knowing nobody: the others find it.
 	again := wire(t, k, "c", int(c.self.Port), nil)
 	a.await(t, again, member.Alive)
+	again.await(t, a, member.Alive) // it says goodbye to whom it knows
 	again.await(t, b, member.Alive)
 	if err := again.Announce(t.Context(), gossip.Leaving); err != nil {
 		t.Error(err)

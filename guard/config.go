@@ -47,6 +47,9 @@ type Config struct {
 	// after this guard has ended; nil: there is none. It ends with status 0 when
 	// there is nothing that it could do.
 	Standby *Command `json:"standby,omitempty"`
+	// Watchdog is this program with [WatchdogArg]; nil: no pod is fenced here. It runs from
+	// [StartWatchdog] on until the last such pod has ended, also after this guard.
+	Watchdog *Command `json:"watchdog,omitempty"`
 	// Sockets are those that Daemon and Standby share.
 	Sockets []Socket `json:"sockets,omitempty"`
 	// Listen is the TCP address of the answer "this machine lives"; empty
@@ -113,6 +116,11 @@ func (cfg *Config) checkAndComplete() error {
 	if cfg.Standby != nil {
 		if err := cfg.Standby.checkPath(); err != nil {
 			return fmt.Errorf("standby: %w", err)
+		}
+	}
+	if cfg.Watchdog != nil {
+		if err := cfg.Watchdog.checkPath(); err != nil {
+			return fmt.Errorf("watchdog: %w", err)
 		}
 	}
 	if cfg.Listen == "" {

@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Act is a wish on the control socket.
@@ -30,10 +32,19 @@ const (
 	// StandIn starts the standby, StandBack ends it: the daemon does its work.
 	StandIn   Act = "stand-in"
 	StandBack Act = "stand-back"
+	// StartWatchdog starts the watchdog, which ends by itself.
+	StartWatchdog Act = "start-watchdog"
+
+	tryProgram   Act = "try-program"
+	keepProgram  Act = "keep-program"
+	replaceGuard Act = "replace-guard"
 )
 
 type request struct {
 	Act Act `json:"act"`
+	// Trial is what tryProgram begins, Successor the program that replaceGuard names.
+	Trial     Trial  `json:"trial,omitzero"`
+	Successor string `json:"successor,omitempty"`
 }
 
 type reply struct {
@@ -51,17 +62,32 @@ var ErrNotRunning = errors.New("no guard is running")
 // when the wish was accepted. It does not wait until the wish has come true:
 // for that see [Wait].
 func Ask(ctx context.Context, stateDir string, act Act) (Report, error) {
-	var d net.Dialer
-	conn, err := d.DialContext(ctx, "unix", SocketPath(stateDir))
-	if err != nil {
-		return Report{}, fmt.Errorf("ask guard in %s: %w: %w", stateDir, ErrNotRunning, err)
-	}
-	defer conn.Close()
-	if err := json.NewEncoder(conn).Encode(request{Act: act}); err != nil {
-		return Report{}, fmt.Errorf("ask guard in %s: %w", stateDir, err)
-	}
+	return sendRequest(ctx, stateDir, request{Act: act})
+}
+
+// TryProgram has the guard of stateDir begin a trial: daemon and containerd are restarted from
+// its program. The containers go on.
+func TryProgram(ctx context.Context, stateDir string, t Trial) error {
+	_, err := sendRequest(ctx, stateDir, request{Act: tryProgram, Trial: t})
+	return err
+}
+
+// KeepProgram says, from the daemon on trial, that its program works.
+func KeepProgram(ctx context.Context, stateDir string) error {
+	_, err := sendRequest(ctx, stateDir, request{Act: keepProgram})
+	return err
+}
+
+// ReplaceGuard has the guard of stateDir become another program of the guard, which reads the
+// configuration anew. What it guards goes on.
+func ReplaceGuard(ctx context.Context, stateDir, program string) error {
+	_, err := sendRequest(ctx, stateDir, request{Act: replaceGuard, Successor: program})
+	return err
+}
+
+func sendRequest(ctx context.Context, stateDir string, req request) (Report, error) {
 	var r reply
-	if err := readReply(ctx, conn, &r); err != nil {
+	if err := askUnix(ctx, SocketPath(stateDir), req, &r); err != nil {
 		return Report{}, fmt.Errorf("ask guard in %s: %w", stateDir, err)
 	}
 	if r.Error != "" {
@@ -108,19 +134,19 @@ func listenUnix(ctx context.Context, path string) (net.Listener, error) {
 func (s *Supervisor) serveControl(ctx context.Context, l net.Listener) error {
 	return serveConnections(ctx, l, func(ctx context.Context, conn net.Conn) {
 		var req request
-		if readReply(ctx, conn, &req) != nil {
+		if readReply(ctx, conn, maxReply, &req) != nil {
 			return
 		}
 		r := reply{Report: s.buildReport()}
-		if err := s.handleAct(req.Act); err != nil {
+		if err := s.handleRequest(req); err != nil {
 			r.Error = err.Error()
 		}
 		_ = json.NewEncoder(conn).Encode(r) // the client may have hung up
 	})
 }
 
-func (s *Supervisor) handleAct(act Act) error {
-	switch act {
+func (s *Supervisor) handleRequest(req request) error {
+	switch req.Act {
 	case Look:
 		return nil
 	case RestartDaemon:
@@ -136,6 +162,23 @@ func (s *Supervisor) handleAct(act Act) error {
 	case StandBack:
 		s.standby.setWanted(false)
 		return nil
+	case StartWatchdog:
+		if s.watchdog.unit == nil {
+			return errors.New("guard: no pod is fenced here")
+		}
+		s.watchdog.setWanted(true)
+		return nil
+	case tryProgram:
+		return s.beginTrial(req.Trial)
+	case keepProgram:
+		return s.keepProgram()
+	case replaceGuard:
+		if err := unix.Access(req.Successor, unix.X_OK); err != nil {
+			return fmt.Errorf("replace guard by %s: %w", req.Successor, err)
+		}
+		s.successor.Store(&req.Successor)
+		s.requestStop()
+		return nil
 	case StopAll:
 		s.stopEngine.Store(true)
 		fallthrough
@@ -143,6 +186,6 @@ func (s *Supervisor) handleAct(act Act) error {
 		s.requestStop()
 		return nil
 	default:
-		return fmt.Errorf("guard: unknown action %q", act)
+		return fmt.Errorf("guard: unknown action %q", req.Act)
 	}
 }

@@ -22,9 +22,10 @@ import (
 
 // Names of the guarded processes.
 const (
-	Daemon  = "daemon"
-	Engine  = "containerd"
-	Standby = "standby"
+	Daemon   = "daemon"
+	Engine   = "containerd"
+	Standby  = "standby"
+	Watchdog = "watchdog"
 )
 
 // Supervisor is a peer's guard. Its Run is called once.
@@ -33,7 +34,8 @@ type Supervisor struct {
 	boot          string
 	engine        *unit // nil: the container runtime is another's
 	daemon        *unit
-	standby       *standby
+	standby       *onDemand
+	watchdog      *onDemand
 	missingRights []string
 	// shared are the open sockets of cfg.Sockets; only the daemon's and the
 	// standby's starts touch them, under sharing.
@@ -41,7 +43,9 @@ type Supervisor struct {
 	sharedSockets sockets
 	// stopEngine says that containerd ends with the guard.
 	stopEngine    atomic.Bool
-	stopRequested chan struct{} // closed by the wish to stop
+	trial         trialState
+	successor     atomic.Pointer[string] // nil: the daemon ends with the guard
+	stopRequested chan struct{}          // closed by the wish to stop
 	stopOnce      sync.Once
 }
 
@@ -54,7 +58,7 @@ func New(cfg Config) (*Supervisor, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Supervisor{cfg: cfg, boot: boot, stopRequested: make(chan struct{})}, nil
+	return &Supervisor{cfg: cfg, boot: boot, stopRequested: make(chan struct{}), trial: trialState{begun: make(chan *trial, 1)}}, nil
 }
 
 // Run guards until ctx ends: then it ends the daemon and leaves containerd, the
@@ -116,7 +120,12 @@ func (s *Supervisor) runUnits(ctx context.Context, alive, control net.Listener) 
 	leave := func() bool { return !s.stopEngine.Load() }
 	var rest sync.WaitGroup
 	rest.Go(func() { s.standby.runWhileWanted(standby, leave) })
+	rest.Go(func() { s.watchdog.runWhileWanted(standby, func() bool { return true }) }) // it ends after the last pod
+	if s.watchdog.unit != nil {
+		rest.Go(func() { s.watchWatchdog(standby) })
+	}
 	rest.Go(func() { s.watchPulse(standby) })
+	rest.Go(func() { s.superviseTrials(standby) })
 	err := s.superviseDaemon(ctx)
 	stopStandby()
 	rest.Wait()
@@ -139,7 +148,7 @@ func (s *Supervisor) superviseDaemon(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	}()
-	err := s.daemon.run(ctx, func() bool { return false })
+	err := s.daemon.run(ctx, func() bool { return s.successor.Load() != nil })
 	var refused *ConfigError
 	if errors.As(err, &refused) && s.daemon.currentState().Starts == 1 && s.engine != nil {
 		// Nothing half done: what this guard has started for a peer that
@@ -172,13 +181,20 @@ func (s *Supervisor) makeUnits(rec *processRecord) {
 	}
 	s.daemon = unitOf(Daemon, s.cfg.Daemon)
 	s.daemon.mayEnd, s.daemon.sockets = true, s.openSharedSockets
+	s.watchdog = newOnDemand(nil)
+	if s.cfg.Watchdog != nil {
+		u := unitOf(Watchdog, *s.cfg.Watchdog)
+		u.mayEnd, u.adoptsAny = true, true // it may hold pods
+		s.watchdog = newOnDemand(u)
+		s.watchdog.setWanted(hasFencedPods(s.cfg.StateDir, s.boot))
+	}
 	if s.cfg.Standby == nil {
-		s.standby = newStandby(nil)
+		s.standby = newOnDemand(nil)
 		return
 	}
 	u := unitOf(Standby, *s.cfg.Standby)
 	u.mayEnd, u.adoptsAny, u.sockets = true, true, s.openSharedSockets // it goes as soon as the daemon is back
-	s.standby = newStandby(u)
+	s.standby = newOnDemand(u)
 	s.daemon.onAbsent = func() { s.standby.setWanted(true) }
 }
 
@@ -236,13 +252,15 @@ func (s *Supervisor) publicStatus() Status {
 }
 
 func (s *Supervisor) buildReport() Report {
-	r := Report{Status: s.publicStatus(), PID: os.Getpid(), Missing: s.missingRights}
+	r := Report{Status: s.publicStatus(), PID: os.Getpid(), Missing: s.missingRights, Trial: s.currentTrial()}
 	if s.engine != nil {
 		r.Guards = append(r.Guards, s.engine.currentState())
 	}
 	r.Guards = append(r.Guards, s.daemon.currentState())
-	if s.standby.unit != nil {
-		r.Guards = append(r.Guards, s.standby.currentState())
+	for _, p := range []*onDemand{s.standby, s.watchdog} {
+		if p.unit != nil {
+			r.Guards = append(r.Guards, p.currentState())
+		}
 	}
 	return r
 }

@@ -384,6 +384,35 @@ func TestAGuardThatWasKilledIsMissed(t *testing.T) {
 	must(t, <-ended)
 }
 
+func TestAGuardThatHangsIsReplaced(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	first, before := b.start(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	missed, ended := make(chan struct{}, 1), make(chan error, 1)
+	must(t, first.Process.Signal(unix.SIGSTOP))
+	go func() {
+		ended <- guard.Keep(ctx, b.cfg.StateDir, time.Second, func() error {
+			missed <- struct{}{}
+			return nil
+		})
+	}()
+	select {
+	case <-missed:
+	case <-time.After(time.Minute):
+		must(t, first.Process.Kill())
+		t.Fatal("nobody misses a guard that hangs")
+	}
+	_ = first.Wait() // it was killed
+	b.spawn(t)
+	b.until(t, "the same daemon has another guard", func(r guard.Report) bool {
+		d := of(r, guard.Daemon)
+		return r.PID != first.Process.Pid && d.Adopted && d.PID == of(before, guard.Daemon).PID
+	})
+	cancel()
+	must(t, <-ended)
+}
+
 func TestAnEngineThatHangsIsReplacedOnAWish(t *testing.T) {
 	b := newBench(t)
 	_, before := b.start(t)
@@ -400,6 +429,14 @@ func TestAnEngineThatHangsIsReplacedOnAWish(t *testing.T) {
 	if _, err := other.ask(guard.ReplaceEngine); err == nil {
 		t.Error("a guard replaces an engine that it has not")
 	}
+}
+
+// Where the state directory is on a disk, a power cut may leave files there without their content.
+func TestAfterAPowerCutAGuardStartsWithoutItsRecord(t *testing.T) {
+	b := newBench(t)
+	must(t, os.MkdirAll(b.cfg.StateDir, 0o700))
+	must(t, os.WriteFile(filepath.Join(b.cfg.StateDir, "guard-processes.json"), nil, 0o600))
+	b.start(t)
 }
 
 func TestAGuardThatCannotWorkStartsNothing(t *testing.T) {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"os"
 	"os/exec"
 	"time"
 
@@ -27,27 +29,80 @@ func Start(program, config, log string) (*exec.Cmd, error) {
 	return cmd, nil
 }
 
-// Keep calls start when there was no guard of stateDir at two looks in a row, until ctx ends.
-// The daemon does so: nobody else guards the guard.
+// Keep calls start when at two looks in a row there was no guard of stateDir, or one that hangs:
+// that is killed first. It does so until ctx ends. The daemon keeps it: nobody else guards the guard.
 func Keep(ctx context.Context, stateDir string, period time.Duration, start func() error) error {
 	tick := time.NewTicker(period)
 	defer tick.Stop()
-	for absent := 0; ; {
+	for missed := 0; ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
 		}
-		if _, err := Ask(ctx, stateDir, Look); !errors.Is(err, ErrNotRunning) || ctx.Err() != nil {
-			absent = 0
+		_, err := Ask(ctx, stateDir, Look)
+		hangs := errors.Is(err, os.ErrDeadlineExceeded)
+		if !hangs && !errors.Is(err, ErrNotRunning) || ctx.Err() != nil {
+			missed = 0
 			continue
 		}
-		if absent++; absent < 2 {
+		if missed++; missed < 2 {
 			continue // who has ended it may be about to start another
+		}
+		if hangs {
+			if err := killGuard(ctx, stateDir); err != nil {
+				return err
+			}
 		}
 		if err := start(); err != nil {
 			return err
 		}
-		absent = 0
+		missed = 0
 	}
+}
+
+// killGuard kills the guard that listens in stateDir, and returns when it has ended.
+func killGuard(ctx context.Context, stateDir string) error {
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", SocketPath(stateDir))
+	if err != nil {
+		return nil // it has ended by itself
+	}
+	defer conn.Close()
+	pid, err := findListener(conn)
+	if err != nil {
+		return err
+	}
+	p, err := openProcess(pid)
+	if err != nil {
+		return err
+	}
+	if err := p.sendSignal(unix.SIGKILL); err != nil {
+		return fmt.Errorf("kill guard that hangs: %w", err)
+	}
+	_, err = p.waitForExit(ctx)
+	return err
+}
+
+// findListener returns the process that listens at the other end of a connection to a socket of
+// this machine.
+func findListener(conn net.Conn) (pid int, err error) {
+	unixConn, ok := conn.(*net.UnixConn)
+	if !ok {
+		return 0, errors.New("find who listens: not a Unix socket")
+	}
+	raw, err := unixConn.SyscallConn()
+	if err != nil {
+		return 0, fmt.Errorf("find who listens: %w", err)
+	}
+	var cred *unix.Ucred
+	var asked error
+	if err := raw.Control(func(fd uintptr) { cred, asked = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); err != nil {
+		return 0, fmt.Errorf("find who listens: %w", err)
+	}
+	if asked != nil {
+		return 0, fmt.Errorf("find who listens: %w", asked)
+	}
+	return int(cred.Pid), nil
 }

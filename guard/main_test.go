@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -23,23 +24,28 @@ func TestMain(m *testing.M) {
 	case len(os.Args) == 2 && os.Args[1] == guard.StageArg:
 		fmt.Fprintln(os.Stderr, guard.Stage())
 		os.Exit(1)
-	case os.Args[0] == "guard-under-test":
-		os.Exit(guardMain(os.Args[1]))
+	case filepath.Base(os.Args[0]) == "guard-under-test":
+		os.Exit(guardMain(os.Args[1:]))
 	case os.Args[0] == "guarded":
 		unix.Exit(guarded(os.Getenv("BEHAVE"))) // at once: the race detector's exit takes a second
 	}
 	os.Exit(m.Run())
 }
 
-func guardMain(config string) int {
+func guardMain(args []string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM)
 	defer stop()
-	cfg, err := guard.Load(config)
-	if err == nil {
-		cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, nil))
+	cfg, err := guard.Load(args[len(args)-1])
+	cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, nil))
+	if err == nil && args[0] == guard.WatchdogArg {
+		err = guard.RunWatchdog(ctx, cfg)
+	} else if err == nil {
 		var g *guard.Supervisor
 		if g, err = guard.New(cfg); err == nil {
 			err = g.Run(ctx)
+		}
+		if err == nil && g.Successor() != "" {
+			err = guard.Become(g.Successor(), args[0])
 		}
 	}
 	var refused *guard.ConfigError
@@ -100,6 +106,21 @@ func guarded(behave string) int {
 	switch behave {
 	case "beat":
 		go guard.ServePulse(context.Background(), os.Getenv("STATE"), func() {}) //nolint:errcheck // the test sees it
+	case "by-program": // as the file's name says
+		self, err := os.Executable()
+		if err != nil {
+			return 4
+		}
+		switch filepath.Base(self) {
+		case "ends":
+			return 0
+		case "refuses":
+			fmt.Println("skein: it refuses")
+			return guard.ExitConfig
+		case "hangs":
+		default:
+			go guard.ServePulse(context.Background(), os.Getenv("STATE"), func() {}) //nolint:errcheck // the test sees it
+		}
 	case "answer":
 		return answerByName(term)
 	case "crash":

@@ -168,11 +168,25 @@ func (p *process) waitForExit(ctx context.Context) (exitStatus, error) {
 	}
 	_ = p.pidfd.Close()
 	if p.child == nil {
-		return exitStatus{text: "status unknown, it was adopted"}, nil
+		return reapAdopted(p.PID), nil
 	}
 	_ = p.child.Wait() // the state below says it all
 	s := p.child.ProcessState
 	return exitStatus{known: true, code: s.ExitCode(), text: s.String()}, nil
+}
+
+// reapAdopted returns the exit status of a process that was adopted and has ended. Only a parent
+// learns it: the guard is that if its own process became another guard meanwhile.
+func reapAdopted(pid int) exitStatus {
+	var s unix.WaitStatus
+	switch got, err := unix.Wait4(pid, &s, unix.WNOHANG, nil); {
+	case err != nil || got != pid:
+		return exitStatus{text: "status unknown, it was adopted"}
+	case s.Signaled():
+		return exitStatus{known: true, code: -1, text: "signal: " + s.Signal().String()}
+	default:
+		return exitStatus{known: true, code: s.ExitStatus(), text: fmt.Sprintf("exit status %d", s.ExitStatus())}
+	}
 }
 
 // sendSignal reaches this process and never another that got its pid.

@@ -34,6 +34,7 @@ type recordedProcess struct {
 }
 
 // openRecord reads the record in dir. That of another boot counts as empty: its processes are gone.
+// So does one that cannot be decoded: only a power cut leaves such a file (package atomicfile).
 func openRecord(dir, boot string) (*processRecord, error) {
 	r := &processRecord{path: filepath.Join(dir, "guard-processes.json"), data: recordData{BootID: boot, Processes: map[string]recordedProcess{}}}
 	b, err := os.ReadFile(r.path)
@@ -43,10 +44,7 @@ func openRecord(dir, boot string) (*processRecord, error) {
 		return nil, fmt.Errorf("read guard record: %w", err)
 	}
 	var old recordData
-	if err := json.Unmarshal(b, &old); err != nil {
-		return nil, fmt.Errorf("decode guard record %s: %w", r.path, err)
-	}
-	if old.BootID == boot && old.Processes != nil {
+	if json.Unmarshal(b, &old) == nil && old.BootID == boot && old.Processes != nil {
 		r.data = old
 	}
 	return r, nil

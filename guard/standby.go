@@ -6,8 +6,9 @@ import (
 	"sync"
 )
 
-// standby runs a process only while it is wanted: when the daemon is away.
-type standby struct {
+// onDemand runs a process only while it is wanted: the standby while the daemon is away, the
+// watchdog while there are pods that must not run twice.
+type onDemand struct {
 	*unit // nil: there is none
 
 	mu      sync.Mutex // guards the fields below
@@ -15,10 +16,10 @@ type standby struct {
 	changed chan struct{} // closed when wanted changes
 }
 
-func newStandby(u *unit) *standby { return &standby{unit: u, changed: make(chan struct{})} }
+func newOnDemand(u *unit) *onDemand { return &onDemand{unit: u, changed: make(chan struct{})} }
 
 // setWanted says whether the process shall run, and returns at once.
-func (s *standby) setWanted(yes bool) {
+func (s *onDemand) setWanted(yes bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.wanted != yes {
@@ -28,7 +29,7 @@ func (s *standby) setWanted(yes bool) {
 	}
 }
 
-func (s *standby) isWanted() (wanted bool, changed <-chan struct{}) {
+func (s *onDemand) isWanted() (wanted bool, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.wanted, s.changed
@@ -36,7 +37,7 @@ func (s *standby) isWanted() (wanted bool, changed <-chan struct{}) {
 
 // runWhileWanted does as is wanted until ctx ends. Then leave tells whether a process
 // that runs lives on, for the next guard to adopt.
-func (s *standby) runWhileWanted(ctx context.Context, leave func() bool) {
+func (s *onDemand) runWhileWanted(ctx context.Context, leave func() bool) {
 	if s.unit == nil {
 		return
 	}
@@ -61,7 +62,7 @@ func (s *standby) runWhileWanted(ctx context.Context, leave func() bool) {
 		err := s.run(run, func() bool { return ctx.Err() != nil && leave() })
 		cancel()
 		if err != nil && !errors.Is(err, errDone) {
-			s.log.ErrorContext(ctx, "standby gave up", "error", err)
+			s.log.ErrorContext(ctx, "process on demand gave up", "name", s.name, "error", err)
 		}
 		if err != nil { // done: there is nothing for it to do until it is wanted anew
 			s.setWanted(false)
@@ -74,7 +75,7 @@ func (s *standby) runWhileWanted(ctx context.Context, leave func() bool) {
 
 // startIfWanted starts the process for a last time if it is wanted and does not
 // run: the daemon may have ended before follow could do so.
-func (s *standby) startIfWanted(ctx context.Context) {
+func (s *onDemand) startIfWanted(ctx context.Context) {
 	if s.unit == nil {
 		return
 	}
@@ -82,6 +83,6 @@ func (s *standby) startIfWanted(ctx context.Context) {
 		return
 	}
 	if _, err := s.adoptOrStart(ctx); err != nil {
-		s.log.ErrorContext(ctx, "standby not started", "error", err)
+		s.log.ErrorContext(ctx, "process on demand not started", "name", s.name, "error", err)
 	}
 }

@@ -34,6 +34,8 @@ type Report struct {
 	// Missing lists what the system did not permit the guard, such as to lock
 	// its memory.
 	Missing []string `json:"missing,omitempty"`
+	// Trial is a program that is being tried, or the last one if it was given up.
+	Trial *Trial `json:"trial,omitempty"`
 }
 
 // Guard is one guarded process.

@@ -28,6 +28,7 @@ type unit struct {
 
 	mu         sync.Mutex // guards the fields below
 	running    *process   // nil: not running
+	program    string     // what the next process runs; empty: what command says
 	starts     int
 	lastExit   string
 	since      time.Time
@@ -97,7 +98,7 @@ func (u *unit) run(ctx context.Context, leave func() bool) error {
 		}
 		first := !u.recordExit(status.text)
 		u.notifyAbsent()
-		if u.mayEnd && status.known && status.code == 0 {
+		if u.mayEnd && status.known && status.code == 0 && !u.isOnTrial() {
 			return errDone
 		}
 		// Later it is no matter of configuration: a port was taken while the
@@ -123,8 +124,9 @@ func (u *unit) adoptOrStart(ctx context.Context) (*process, error) {
 	if u.sockets != nil {
 		give = u.sockets(ctx)
 	}
-	p, err := startProcess(u.command, u.oomScore, give, func(id processID) error {
-		return u.record.saveProcess(u.name, recordedProcess{id, u.command.hashCommand(), give})
+	c := u.nextCommand()
+	p, err := startProcess(c, u.oomScore, give, func(id processID) error {
+		return u.record.saveProcess(u.name, recordedProcess{id, c.hashCommand(), give})
 	})
 	if err != nil {
 		return nil, err

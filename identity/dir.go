@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/x509"
 	"encoding/json"
@@ -22,6 +23,7 @@ import (
 //	ca-<authority>.pem    certificate and key of an authority
 //	service-account.pem   the key that signs service account tokens
 //	secrets.json          sealing and gossip keys
+//	rotation.json         the next keys, while they take the place of these
 //	<use>.pem             certificate chain and key of this peer
 //
 // The directory is 0700, its files are 0600, and each is replaced by rename.
@@ -36,6 +38,8 @@ const (
 type secrets struct {
 	Sealing []SealingKey `json:"sealing"`
 	Gossip  [][]byte     `json:"gossip"`
+	// Generation is that of the keyring.
+	Generation int `json:"generation,omitempty"`
 }
 
 // Exists reports whether a keyring has been created in d.
@@ -87,11 +91,7 @@ func (d Dir) Create(k *Keyring) error {
 
 func (d Dir) writeKeyring(k *Keyring) error {
 	for _, a := range Authorities() {
-		p, err := k.CAs[a].toPair()
-		if err != nil {
-			return err
-		}
-		if err := d.replaceFile("ca-"+string(a)+".pem", p.PEM()); err != nil {
+		if err := d.writeAuthority(k, a); err != nil {
 			return err
 		}
 	}
@@ -102,10 +102,34 @@ func (d Dir) writeKeyring(k *Keyring) error {
 	if err := d.replaceFile(serviceAccountFile, sa); err != nil {
 		return err
 	}
-	if err := d.writeJSON(secretsFile, secrets{Sealing: k.Sealing, Gossip: k.Gossip}); err != nil {
+	if err := d.writeJSON(secretsFile, secrets{Sealing: k.Sealing, Gossip: k.Gossip, Generation: k.Generation}); err != nil {
 		return err
 	}
+	if k.Rotation != nil { // a joiner's, or a backup's
+		b, err := k.Rotation.toBundle()
+		if err != nil {
+			return err
+		}
+		if err := d.writeJSON(rotationFile, b); err != nil {
+			return err
+		}
+	}
 	return d.writeJSON(clusterFile, k.Cluster)
+}
+
+// writeAuthority writes certificate and key of a, and behind them the certificate of the
+// authority that is trusted beside it.
+func (d Dir) writeAuthority(k *Keyring, a Authority) error {
+	p, err := k.CAs[a].toPair()
+	if err != nil {
+		return err
+	}
+	p.Chain = k.CAPEM(a)
+	name := "ca-" + string(a) + ".pem"
+	if old, err := d.readFile(name); err == nil && bytes.Equal(old, p.PEM()) {
+		return nil
+	}
+	return d.replaceFile(name, p.PEM())
 }
 
 // Load reads the keyring. It fails with fs.ErrNotExist if there is none.
@@ -138,8 +162,26 @@ func (d Dir) Load() (*Keyring, error) {
 	if err := d.readJSON(secretsFile, &s); err != nil {
 		return nil, err
 	}
-	k.Sealing, k.Gossip = s.Sealing, s.Gossip
-	return k, k.checkComplete()
+	k.Sealing, k.Gossip, k.Generation = s.Sealing, s.Gossip, s.Generation
+	if err := k.checkComplete(); err != nil {
+		return nil, err
+	}
+	return d.loadRotation(k)
+}
+
+// loadRotation adds the rotation under way to k, and completes a step that was cut off.
+func (d Dir) loadRotation(k *Keyring) (*Keyring, error) {
+	var b RotationBundle
+	if err := d.readJSON(rotationFile, &b); errors.Is(err, fs.ErrNotExist) {
+		return k, nil
+	} else if err != nil {
+		return nil, err
+	}
+	r, err := b.toRotation()
+	if err != nil {
+		return nil, err
+	}
+	return k.WithRotation(*r), d.finishRotation(k, *r)
 }
 
 // SetCluster replaces the cluster's id and incarnation, after a recovery.
@@ -169,7 +211,8 @@ func (d Dir) CAPath(a Authority) string { return filepath.Join(string(d), "ca-"+
 
 // Ensure issues what is missing, is [Due], or no longer says what it must (an
 // address has changed), and returns all certificates and which of them are new.
-// A renewed certificate keeps its key: the mesh knows peers by it. With an error that
+// A renewed certificate keeps its key, because the mesh knows peers by it, but for the last
+// step after a theft. With an error that
 // wraps [ErrNotKept] all are there, but some only in memory.
 func (d Dir) Ensure(k *Keyring, m Machine, now time.Time) (all map[Use]Pair, renewed []Use, err error) {
 	all = make(map[Use]Pair)
@@ -183,7 +226,13 @@ func (d Dir) Ensure(k *Keyring, m Machine, now time.Time) (all map[Use]Pair, ren
 			all[use] = have
 			continue
 		}
-		p, err := k.Renew(use, m, have, now)
+		old := have
+		if a, _, err := certTemplate(use, m); err == nil && len(have.Key) > 0 {
+			if leaf, err := have.Leaf(); err == nil && k.needsNewKey(a, leaf) {
+				old = Pair{}
+			}
+		}
+		p, err := k.Renew(use, m, old, now)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -221,10 +270,10 @@ func (k *Keyring) Renew(use Use, m Machine, old Pair, now time.Time) (Pair, erro
 	return k.issueFor(use, m, key, now)
 }
 
-// Due reports whether a certificate is to be renewed: two thirds through its
-// life, and before it begins, when it was issued by a clock that ran ahead.
+// Due reports whether a certificate is to be renewed: half through its life, and before
+// it begins, when it was issued by a clock that ran ahead.
 func Due(c *x509.Certificate, now time.Time) bool {
-	return now.Before(c.NotBefore) || !now.Before(c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore)*2/3))
+	return now.Before(c.NotBefore) || !now.Before(c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore)/2))
 }
 
 func (k *Keyring) isPairUpToDate(use Use, m Machine, p Pair, now time.Time) bool {
@@ -233,7 +282,7 @@ func (k *Keyring) isPairUpToDate(use Use, m Machine, p Pair, now time.Time) bool
 		return false
 	}
 	a, want, err := certTemplate(use, m)
-	if err != nil || leaf.CheckSignatureFrom(k.CAs[a].Cert) != nil {
+	if err != nil || leaf.CheckSignatureFrom(k.Signer(a).Cert) != nil {
 		return false
 	}
 	return leaf.Subject.CommonName == want.Subject.CommonName &&
@@ -268,6 +317,13 @@ func (d Dir) writeJSON(name string, v any) error {
 		return fmt.Errorf("write keyring: encode %s: %w", name, err)
 	}
 	return d.replaceFile(name, append(data, '\n'))
+}
+
+func (d Dir) removeFile(name string) error {
+	if err := os.Remove(filepath.Join(string(d), name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("write keyring: %w", err)
+	}
+	return nil
 }
 
 // replaceFile replaces a file so that after a crash it is either the old or the new one.

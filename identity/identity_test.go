@@ -88,7 +88,7 @@ func TestPeerCertificateNamesTheServerAndServesBothEnds(t *testing.T) {
 			t.Errorf("usage %v: %v", u, err)
 		}
 	}
-	if !c.NotBefore.Before(now) || c.NotAfter.Before(now.AddDate(0, 11, 0)) {
+	if !c.NotBefore.Before(now) || !c.NotAfter.Equal(now.AddDate(0, 0, 7)) {
 		t.Errorf("valid from %v to %v", c.NotBefore, c.NotAfter)
 	}
 }
@@ -193,7 +193,7 @@ func TestEnsureRenewsOnlyWhatIsDueAndKeepsTheKey(t *testing.T) {
 	if err != nil || len(renewed) != len(identity.Uses()) {
 		t.Fatalf("first: %v, %v", renewed, err)
 	}
-	if _, renewed, err = d.Ensure(k, m, now.AddDate(0, 7, 0)); err != nil || len(renewed) != 0 {
+	if _, renewed, err = d.Ensure(k, m, now.AddDate(0, 0, 3)); err != nil || len(renewed) != 0 {
 		t.Errorf("young certificates: renewed %v, %v", renewed, err)
 	}
 	moved := m

@@ -116,8 +116,8 @@ func (k *Keyring) signPair(a Authority, t *x509.Certificate, key *ecdsa.PrivateK
 // signChain returns the leaf and, behind it, the authority's certificate: a joiner
 // that knows only the authority's hash must find it in what a server presents.
 func (k *Keyring) signChain(a Authority, t *x509.Certificate, pub any, now time.Time) ([]byte, error) {
-	ca, ok := k.CAs[a]
-	if !ok {
+	ca := k.Signer(a)
+	if ca.Key == nil {
 		return nil, fmt.Errorf("sign certificate for %s: authority %s is missing", t.Subject.CommonName, a)
 	}
 	serial, err := newSerial()
@@ -127,6 +127,9 @@ func (k *Keyring) signChain(a Authority, t *x509.Certificate, pub any, now time.
 	t.SerialNumber = serial
 	t.NotBefore = now.Add(-backdate)
 	t.NotAfter = now.Add(certLife)
+	if a == Peers {
+		t.NotAfter = now.Add(peerCertLife)
+	}
 	if t.NotAfter.After(ca.Cert.NotAfter) {
 		t.NotAfter = ca.Cert.NotAfter
 	}
@@ -163,6 +166,12 @@ func certTemplate(use Use, m Machine) (Authority, *x509.Certificate, error) {
 		return FrontProxy, clientTemplate("front-proxy-client"), nil
 	case UseAdmin:
 		return Clients, clientTemplate("kubernetes-admin", "system:masters"), nil
+	case UseWorker:
+		return Clients, clientTemplate("system:node:"+string(m.Name), "system:nodes", peerid.WorkersGroup), nil
+	case UseWorkerServer: // names the worker as a peer's own does, so that peers can ask its guard
+		t := serverTemplate("system:node:"+string(m.Name), []string{string(m.Name)}, m.Addresses)
+		t.Subject.Organization, t.URIs = []string{"system:nodes"}, []*url.URL{peerid.URI(m.ServerID)}
+		return Serving, t, nil
 	default:
 		return "", nil, fmt.Errorf("issue certificate: unknown use %q", use)
 	}

@@ -32,11 +32,13 @@ type JoinRequest struct {
 	Addresses []netip.Addr    `json:"addresses"`
 	Port      int32           `json:"port"`
 	Zone      string          `json:"zone,omitempty"`
-	Version   string          `json:"version"`
+	// FeatureLevel is the newest of the store's that the joiner's program understands; missing: 1.
+	FeatureLevel uint32 `json:"featureLevel,omitempty"`
 	// APIOnly and Declines go into the peer's record.
 	APIOnly  bool        `json:"apiOnly,omitempty"`
 	Declines []role.Name `json:"declines,omitempty"`
-	// Requests are certificate requests in PEM, one for each of JoinUses.
+	// Requests are certificate requests in PEM, one for each of JoinUses, or that of a
+	// worker alone.
 	Requests map[Use][]byte `json:"requests"`
 	// Callback asks only whether the joiner would be admitted and can be
 	// reached: the reply is a JoinCheck, and nothing is stored.
@@ -75,7 +77,9 @@ type JoinCheck struct {
 
 // JoinReply is the reply to a joiner whose token was accepted.
 type JoinReply struct {
-	Bundle Bundle `json:"bundle"`
+	Bundle Bundle `json:"bundle,omitzero"` // for a full peer
+	// Worker is set instead where the token admits workers only.
+	Worker *WorkerBundle `json:"worker,omitempty"`
 }
 
 // JoinError is the reply to a joiner that was refused.
@@ -93,6 +97,9 @@ type Bundle struct {
 	ServiceAccount []byte             `json:"serviceAccount"` // PEM
 	Sealing        []SealingKey       `json:"sealing"`
 	Gossip         [][]byte           `json:"gossip"`
+	Generation     int                `json:"generation,omitempty"`
+	// Rotation has the next keys while they take the place of these.
+	Rotation *RotationBundle `json:"rotation,omitempty"`
 	// Certificates are the signed chains for the requests.
 	Certificates map[Use][]byte `json:"certificates"`
 	// Peers are those the joiner can reach at first.
@@ -145,12 +152,16 @@ func Requests(name member.Name, keys map[Use][]byte) (map[Use][]byte, error) {
 }
 
 // RequestFingerprint is the hash of the key in a joiner's request for its peer
-// certificate, as the peer's record will hold it. It fails unless the joiner
-// has proven to have the key.
+// certificate, or of a worker's only key, as the peer's record will hold it. It fails
+// unless the joiner has proven to have the key.
 func RequestFingerprint(requests map[Use][]byte) (string, error) {
-	pub, err := requestKey(requests[UsePeer])
+	use := UsePeer
+	if IsWorkerRequest(requests) {
+		use = UseWorker
+	}
+	pub, err := requestKey(requests[use])
 	if err != nil {
-		return "", fmt.Errorf("certificate request %q: %w", UsePeer, err)
+		return "", fmt.Errorf("certificate request %q: %w", use, err)
 	}
 	der, err := x509.MarshalPKIXPublicKey(pub)
 	if err != nil {
@@ -212,7 +223,7 @@ func requestKey(data []byte) (*ecdsa.PublicKey, error) {
 // Bundle packs the keyring for a joiner; the caller adds Certificates, Peers
 // and Settings.
 func (k *Keyring) Bundle() (Bundle, error) {
-	b := Bundle{Cluster: k.Cluster, CAs: make(map[Authority]Pair), Sealing: k.Sealing, Gossip: k.Gossip}
+	b := Bundle{Cluster: k.Cluster, CAs: make(map[Authority]Pair), Sealing: k.Sealing, Gossip: k.Gossip, Generation: k.Generation}
 	for a, ca := range k.CAs {
 		p, err := ca.toPair()
 		if err != nil {
@@ -221,13 +232,18 @@ func (k *Keyring) Bundle() (Bundle, error) {
 		b.CAs[a] = p
 	}
 	var err error
+	if k.Rotation != nil {
+		if b.Rotation, err = k.Rotation.toBundle(); err != nil {
+			return Bundle{}, err
+		}
+	}
 	b.ServiceAccount, err = keyPEM(k.ServiceAccount)
 	return b, err
 }
 
 // Keyring unpacks b's secrets and checks that they are whole.
 func (b Bundle) Keyring() (*Keyring, error) {
-	k := &Keyring{Cluster: b.Cluster, CAs: make(map[Authority]CA), Sealing: b.Sealing, Gossip: b.Gossip}
+	k := &Keyring{Cluster: b.Cluster, CAs: make(map[Authority]CA), Sealing: b.Sealing, Gossip: b.Gossip, Generation: b.Generation}
 	for a, p := range b.CAs {
 		ca, err := p.toCA()
 		if err != nil {
@@ -238,6 +254,11 @@ func (b Bundle) Keyring() (*Keyring, error) {
 	var err error
 	if k.ServiceAccount, err = parseKey(b.ServiceAccount); err != nil {
 		return nil, fmt.Errorf("service account: %w", err)
+	}
+	if b.Rotation != nil {
+		if k.Rotation, err = b.Rotation.toRotation(); err != nil {
+			return nil, err
+		}
 	}
 	return k, k.checkComplete()
 }

@@ -84,19 +84,30 @@ type Keyring struct {
 	Sealing []SealingKey
 	// Gossip keys are 32 bytes; the first one encrypts, all decrypt.
 	Gossip [][]byte
+	// Generation counts the keyrings that were replaced by the next one.
+	Generation int
+	// Rotation has the next keys while they take the place of these; nil: none does.
+	// Methods know what is in force; the fields above are the keys before.
+	Rotation *Rotation
 }
 
 const (
 	caLife   = 10 * 365 * 24 * time.Hour
 	certLife = 365 * 24 * time.Hour
+	// peerCertLife is short, because a peer renews its own and is known by its key.
+	peerCertLife = 7 * 24 * time.Hour
 	// backdate lets machines whose clocks run a little behind accept a new certificate.
 	backdate = 10 * time.Minute
 )
 
 // NewKeyring makes the keyring of a new mesh: the first peer's first act.
 func NewKeyring(now time.Time) (*Keyring, error) {
+	return newKeyringOf(Cluster{ID: randomHex(16), Incarnation: randomHex(4)}, now)
+}
+
+func newKeyringOf(c Cluster, now time.Time) (*Keyring, error) {
 	k := &Keyring{
-		Cluster: Cluster{ID: randomHex(16), Incarnation: randomHex(4)},
+		Cluster: c,
 		CAs:     make(map[Authority]CA),
 		Sealing: []SealingKey{{ID: randomHex(4), Key: randomBytes(32)}},
 		Gossip:  [][]byte{randomBytes(32)},
@@ -116,19 +127,31 @@ func NewKeyring(now time.Time) (*Keyring, error) {
 	return k, nil
 }
 
-// Pool returns a new pool that trusts the authority a alone.
+// Pool returns a new pool that trusts the authority a alone; both of them during a rotation.
 func (k *Keyring) Pool(a Authority) *x509.CertPool {
 	p := x509.NewCertPool()
-	p.AddCert(k.CAs[a].Cert)
+	for _, c := range k.Trusted(a) {
+		p.AddCert(c)
+	}
 	return p
 }
 
 // CAPEM is the certificate of the authority a: a kubeconfig's, or the
-// kube-root-ca.crt of pods, for which a is Serving.
-func (k *Keyring) CAPEM(a Authority) []byte { return certPEM(k.CAs[a].Cert.Raw) }
+// kube-root-ca.crt of pods, for which a is Serving. During a rotation there are two.
+func (k *Keyring) CAPEM(a Authority) []byte {
+	return encodeCerts(k.Trusted(a))
+}
+
+func encodeCerts(all []*x509.Certificate) []byte {
+	var out []byte
+	for _, c := range all {
+		out = append(out, certPEM(c.Raw)...)
+	}
+	return out
+}
 
 // CAHash returns the hash of the serving authority's key, which join tokens carry.
-func (k *Keyring) CAHash() string { return peerid.Fingerprint(k.CAs[Serving].Cert) }
+func (k *Keyring) CAHash() string { return peerid.Fingerprint(k.Signer(Serving).Cert) }
 
 // checkComplete fails if something is missing in a keyring that came from a file or another peer.
 func (k *Keyring) checkComplete() error {

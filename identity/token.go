@@ -19,14 +19,18 @@ type Token struct {
 	ID     string // six of a-z and 0-9: public
 	Secret string // sixteen of a-z and 0-9
 	CAHash string // hex SHA-256, see Keyring.CAHash
+	Worker bool   // it admits workers only
 }
 
 const (
 	tokenPrefix = "skein1"
-	tokenChars  = "abcdefghijklmnopqrstuvwxyz0123456789"
-	idLen       = 6
-	secretLen   = 16
-	tokenForm   = "skein1.<id>.<secret>.<hash>"
+	// workerPrefix begins a token that admits workers only. The mesh goes by its record: the
+	// prefix tells the joiner what to ask for.
+	workerPrefix = "skein1w"
+	tokenChars   = "abcdefghijklmnopqrstuvwxyz0123456789"
+	idLen        = 6
+	secretLen    = 16
+	tokenForm    = "skein1.<id>.<secret>.<hash>"
 )
 
 // The reasons for which a token is refused.
@@ -39,7 +43,7 @@ var (
 )
 
 // NewToken makes a token for joining the mesh of k.
-func (k *Keyring) NewToken() (Token, error) { return NewToken(k.CAs[Serving].Cert) }
+func (k *Keyring) NewToken() (Token, error) { return NewToken(k.Signer(Serving).Cert) }
 
 // NewToken makes a token for joining the mesh whose serving authority is ca.
 func NewToken(ca *x509.Certificate) (Token, error) {
@@ -56,7 +60,11 @@ func NewToken(ca *x509.Certificate) (Token, error) {
 
 // String is the token as users pass it on. It holds the secret.
 func (t Token) String() string {
-	return strings.Join([]string{tokenPrefix, t.ID, t.Secret, t.CAHash}, ".")
+	prefix := tokenPrefix
+	if t.Worker {
+		prefix = workerPrefix
+	}
+	return strings.Join([]string{prefix, t.ID, t.Secret, t.CAHash}, ".")
 }
 
 // ParseToken reads what [Token.String] wrote. Its errors are one line, wrap
@@ -70,7 +78,7 @@ func ParseToken(s string) (Token, error) {
 	switch {
 	case s == "":
 		return bad("it is empty")
-	case parts[0] != tokenPrefix:
+	case parts[0] != tokenPrefix && parts[0] != workerPrefix:
 		return bad("it does not begin with " + tokenPrefix)
 	case len(parts) != 4:
 		return bad(fmt.Sprintf("it has %d parts, not 4", len(parts)))
@@ -82,7 +90,7 @@ func ParseToken(s string) (Token, error) {
 	if sum, err := hex.DecodeString(parts[3]); err != nil || len(sum) != 32 {
 		return bad("its hash is not 64 hex digits; was it cut off?")
 	}
-	return Token{ID: parts[1], Secret: parts[2], CAHash: strings.ToLower(parts[3])}, nil
+	return Token{ID: parts[1], Secret: parts[2], CAHash: strings.ToLower(parts[3]), Worker: parts[0] == workerPrefix}, nil
 }
 
 // CheckCluster fails with ErrTokenOtherCluster if t was made for another mesh.

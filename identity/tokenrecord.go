@@ -12,7 +12,7 @@ import (
 )
 
 // TokensPath is the API path of join tokens: GET lists them, POST makes one with
-// the queries ttl (a duration) and uses, and DELETE with the query id=ID revokes
+// the queries ttl (a duration), uses and worker (true or false), and DELETE with the query id=ID revokes
 // one. GET and DELETE return a TokenList, POST a NewTokenReply. Only administrators
 // may ask.
 const TokensPath = "/mesh/v1/tokens"
@@ -44,6 +44,8 @@ type TokenRecord struct {
 	// those that did.
 	Uses   int      `json:"uses"`
 	Joined []Joiner `json:"joined,omitempty"`
+	// Worker says that machines join with the token as workers.
+	Worker bool `json:"worker,omitempty"`
 }
 
 // Joiner is a machine that a join token admitted.
@@ -59,7 +61,7 @@ type Joiner struct {
 // Record returns the stored form of t, good for ttl and so many uses.
 func (t Token) Record(uses int, ttl time.Duration, now time.Time) TokenRecord {
 	now = now.UTC().Truncate(time.Second)
-	return TokenRecord{ID: t.ID, Hash: t.hashSecret(), Created: now, Expires: now.Add(ttl), Uses: uses}
+	return TokenRecord{ID: t.ID, Hash: t.hashSecret(), Created: now, Expires: now.Add(ttl), Uses: uses, Worker: t.Worker}
 }
 
 func (t Token) hashSecret() []byte {
@@ -83,7 +85,7 @@ func (r TokenRecord) Verify(presented Token, now time.Time) error {
 // then. A machine that was admitted before is admitted again at no cost: the reply
 // to it may have been lost.
 func (r TokenRecord) Admit(by Joiner) (TokenRecord, error) {
-	if slices.ContainsFunc(r.Joined, func(j Joiner) bool { return j.Fingerprint == by.Fingerprint }) {
+	if r.HasAdmitted(by) {
 		return r, nil
 	}
 	if len(r.Joined) >= r.Uses {
@@ -91,6 +93,11 @@ func (r TokenRecord) Admit(by Joiner) (TokenRecord, error) {
 	}
 	r.Joined = append(slices.Clone(r.Joined), by)
 	return r, nil
+}
+
+// HasAdmitted reports whether the machine by has spent one of the uses.
+func (r TokenRecord) HasAdmitted(by Joiner) bool {
+	return slices.ContainsFunc(r.Joined, func(j Joiner) bool { return j.Fingerprint == by.Fingerprint })
 }
 
 // Expired says that the token's time is over.

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/kubelet/cgroup"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/lifecycle"
@@ -80,6 +81,9 @@ func (w *podWorker) runAction(ctx context.Context, pod *corev1.Pod, a lifecycle.
 // createSandbox makes the pod's volumes, cgroup and log directory, and then its
 // sandbox. refresh is when the volumes are due again.
 func (w *podWorker) createSandbox(ctx context.Context, pod *corev1.Pod, attempt int) (refresh time.Time, err error) {
+	if err := w.waitUntilAllowed(ctx, pod); err != nil { // before its volumes are mounted, too
+		return refresh, err
+	}
 	_, refresh, err = w.ensureVolumes(ctx, pod)
 	if err != nil {
 		w.recordFailure(ctx, "FailedMount", "Mounting", err, "")
@@ -113,6 +117,29 @@ func (w *podWorker) createSandbox(ctx context.Context, pod *corev1.Pod, attempt 
 		w.recordFailure(ctx, "FailedCreatePodSandBox", "Starting", fmt.Errorf("failed to create pod sandbox: %s", cri.ErrorMessage(err)), "")
 	}
 	return refresh, err
+}
+
+// allowPause is the wait before it is asked again whether a pod may start.
+const allowPause = 500 * time.Millisecond
+
+// waitUntilAllowed returns when a container of the pod may start, or when ctx ends.
+func (w *podWorker) waitUntilAllowed(ctx context.Context, pod *corev1.Pod) error {
+	if w.k.cfg.AllowStart == nil {
+		return nil
+	}
+	for told := false; ; {
+		err := w.k.cfg.AllowStart(ctx, pod)
+		if err == nil {
+			return nil
+		}
+		if !told && ctx.Err() == nil {
+			told = true
+			w.recordEvent(corev1.EventTypeWarning, "WaitsToStart", "Starting", "It may not start yet: "+err.Error(), "")
+		}
+		if err := sleep.For(ctx, allowPause); err != nil {
+			return fmt.Errorf("wait until the pod may start: %w", err)
+		}
+	}
 }
 
 // ensureCgroup makes the pod's cgroup and sets its limits.

@@ -33,5 +33,12 @@ func (k *Kubelet) followClock(ctx context.Context) {
 	}
 }
 
+// RenewTokens gives all pods new tokens: the key that signed the old ones is about to be
+// dropped.
+func (k *Kubelet) RenewTokens() {
+	k.volumes.RenewTokens()
+	k.workers.refreshVolumes()
+}
+
 // hasJumped compares the time that has passed by the clock with that by the timers.
 func hasJumped(byClock, byTimers time.Duration) bool { return (byClock - byTimers).Abs() >= clockJump }

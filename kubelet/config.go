@@ -92,6 +92,9 @@ type Config struct {
 	// HostPorts receives the host ports of running pods; nil if the network
 	// plugin opens them.
 	HostPorts *lb.Feed
+	// Isolate returns once the network policies hold for a pod, whose status has its
+	// addresses; nil if somebody else enforces them.
+	Isolate func(ctx context.Context, pod *corev1.Pod) error
 	// EvictionHard are the thresholds below which pods are evicted, as in
 	// KubeletConfiguration; nil means upstream's defaults.
 	EvictionHard map[string]string
@@ -105,6 +108,9 @@ type Config struct {
 	// removed (upstream: imageGCHighThresholdPercent); 85 by default, 100 keeps
 	// all.
 	ImageHigh int
+	// AllowStart returns when a container of the pod may start here, and fails while it may
+	// not: the pod must not run twice, and may run elsewhere. Nil: all may start at once.
+	AllowStart func(context.Context, *corev1.Pod) error
 	// RuntimeHangs is called when the runtime has answered no check for minutes; nil if nobody
 	// can replace it.
 	RuntimeHangs func(context.Context)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -169,5 +170,14 @@ func TestTheEventOfAKillSaysWhy(t *testing.T) {
 	w.recordEvent(corev1.EventTypeNormal, "Killing", "Killing", string(make([]byte, 5000)), "init")
 	if e := <-told.Events; len(e) > 1100 {
 		t.Errorf("a note of %d bytes, more than the API takes", len(e))
+	}
+}
+
+func TestAChangeDuringARefreshOfVolumesIsNotPutOff(t *testing.T) {
+	w, changed := newActing(t).w, time.Now()
+	w.refreshVolumesAt = changed
+	w.handleActionResult(actionResult{listDone: true, refreshVolumesAt: changed.Add(48 * time.Minute)}) // for its token
+	if late := w.refreshVolumesAt.Sub(changed); late != 0 {
+		t.Errorf("the pod sees the change after %v", late)
 	}
 }

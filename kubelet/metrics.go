@@ -82,8 +82,12 @@ func (v volumeCount) Collect(ch chan<- prometheus.Metric) {
 	counts := map[series]int{}
 	for _, w := range v.workers.listWorkers() {
 		pod := w.currentPod()
+		places := v.volumes.Places(pod.UID)
 		for i := range pod.Spec.Volumes {
 			plugin := volume.PluginName(&pod.Spec.Volumes[i].VolumeSource)
+			if driver := places[pod.Spec.Volumes[i].Name].Driver; driver != "" {
+				plugin += ":" + driver
+			}
 			if pod.DeletionTimestamp == nil {
 				counts[series{plugin, "desired_state_of_world"}]++
 			}

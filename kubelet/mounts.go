@@ -2,6 +2,7 @@ package kubelet
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"skein.dev/skein/kubelet/csi"
+	"skein.dev/skein/kubelet/lifecycle"
 	"skein.dev/skein/kubelet/volume"
 )
 
@@ -19,6 +22,9 @@ import (
 // and when they are due again.
 func (w *podWorker) ensureVolumes(ctx context.Context, pod *corev1.Pod) (map[string]volume.Place, time.Time, error) {
 	st, err := w.k.volumes.Ensure(ctx, pod)
+	if errors.Is(err, csi.ErrAttachLimit) && !w.isEvicted() {
+		w.evictPod(lifecycle.Rejection{Reason: "VolumeAttachmentLimitExceeded", Message: err.Error()})
+	}
 	for _, note := range st.Notes {
 		w.recordEvent(corev1.EventTypeWarning, "AlreadyMountedVolume", "Mounting", note, "")
 	}

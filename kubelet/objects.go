@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	authv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
@@ -56,19 +54,9 @@ func (o *objectReader) Claimed(ctx context.Context, namespace, claim string) (*c
 	return c, pv, nil
 }
 
-// Expanded implements volume.Objects.
-func (o *objectReader) Expanded(ctx context.Context, claim *corev1.PersistentVolumeClaim, size resource.Quantity) error {
-	next := claim.DeepCopy()
-	next.Status.Capacity[corev1.ResourceStorage] = size
-	delete(next.Status.AllocatedResourceStatuses, corev1.ResourceStorage)
-	next.Status.Conditions = slices.DeleteFunc(next.Status.Conditions, func(c corev1.PersistentVolumeClaimCondition) bool {
-		return c.Type == corev1.PersistentVolumeClaimResizing || c.Type == corev1.PersistentVolumeClaimFileSystemResizePending ||
-			c.Type == corev1.PersistentVolumeClaimNodeResizeError
-	})
-	if _, err := o.client.CoreV1().PersistentVolumeClaims(claim.Namespace).UpdateStatus(ctx, next, metav1.UpdateOptions{}); err != nil {
-		return fmt.Errorf("write size of claim %s: %w", claim.Name, err)
-	}
-	return nil
+// UpdateClaimStatus implements volume.Objects.
+func (o *objectReader) UpdateClaimStatus(ctx context.Context, claim *corev1.PersistentVolumeClaim) (*corev1.PersistentVolumeClaim, error) {
+	return o.client.CoreV1().PersistentVolumeClaims(claim.Namespace).UpdateStatus(ctx, claim, metav1.UpdateOptions{})
 }
 
 // runtimeHandler returns the handler of a RuntimeClass: the runtime's own name

@@ -1,6 +1,7 @@
 package kubelet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,11 +53,11 @@ func (w *podWorker) startContainer(ctx context.Context, pod *corev1.Pod, a lifec
 	if err != nil {
 		return refresh, fail(lifecycle.ReasonConfigError, "Failed", prefixStartError(err))
 	}
-	if err := w.widenPodCgroup(pod, n); err != nil {
+	if err := w.preparePod(ctx, pod, n); err != nil {
 		return refresh, fail(lifecycle.ReasonCreateError, "Failed", prefixStartError(err))
 	}
-	if ctx.Err() != nil {
-		return refresh, &lifecycle.Failure{Action: a, Message: ctx.Err().Error()}
+	if err := cmp.Or(w.waitUntilAllowed(ctx, pod), ctx.Err()); err != nil {
+		return refresh, &lifecycle.Failure{Action: a, Message: err.Error()}
 	}
 	// From here on a cancelled start gets a little time to finish. Cut short, it
 	// would leave a container that looks as if it had failed by itself.
@@ -96,6 +97,18 @@ func (w *podWorker) startContainer(ctx context.Context, pod *corev1.Pod, a lifec
 		return refresh, &lifecycle.Failure{Action: a, Reason: "PostStartHookError", Message: err.Error()}
 	}
 	return refresh, nil
+}
+
+// preparePod gives the pod what it needs before one of its containers runs: room in its cgroup,
+// and the rules of the network policies.
+func (w *podWorker) preparePod(ctx context.Context, pod *corev1.Pod, n spec.Node) error {
+	if err := w.widenPodCgroup(pod, n); err != nil {
+		return err
+	}
+	if w.k.cfg.Isolate == nil {
+		return nil
+	}
+	return w.k.cfg.Isolate(ctx, pod)
 }
 
 // ensureImage returns the container's image, pulled if its policy asks for

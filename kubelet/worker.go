@@ -216,9 +216,8 @@ func (w *podWorker) handleActionResult(r actionResult) {
 	case r.action.Op != "":
 		w.machine.Done(r.action)
 	}
-	if !r.refreshVolumesAt.IsZero() {
-		w.refreshVolumesAt = r.refreshVolumesAt
-	}
+	// An object may have changed after the action had read it.
+	w.refreshVolumesAt = earlierTime(w.refreshVolumesAt, r.refreshVolumesAt)
 	if r.listDone {
 		w.cancelActions = nil
 	}

@@ -1,12 +1,20 @@
 package lab
 
+import (
+	"encoding/json"
+	"fmt"
+
+	"skein.dev/skein/api/atomicfile"
+)
+
 // Commands makes the command lines that act on a peer. Each runs in the
 // peer's namespaces and cgroup with KUBECONFIG set to the peer's own.
 type Commands interface {
 	// First makes a mesh on p; the command ends when p is ready.
 	First(p Peer) []string
-	// Token prints a join token; it runs on a peer of the mesh.
-	Token(p Peer) []string
+	// Token prints a token by which a machine joins, as a worker or as a full peer; it runs on
+	// p, a peer of the mesh.
+	Token(p Peer, worker bool) []string
 	// Join makes p a peer of the mesh of at, with the token that is in
 	// tokenFile; the command ends when p is ready.
 	Join(p, at Peer, tokenFile string) []string
@@ -24,28 +32,37 @@ type Skein struct{ Program string }
 
 var _ Commands = Skein{}
 
-func (s Skein) peerFlags(p Peer) []string {
-	return []string{
+// writeConfig writes the peer's configuration file, whose keys are the flags of `skein up`.
+func writeConfig(p Peer) error {
+	text, err := json.MarshalIndent(map[string]any{
 		// It finds its address itself, as a machine does whose lease may change.
-		"--name", p.Name, "--data-dir", p.Dir, "--state-dir", p.StateDir(),
-		"--kubeconfig-out", p.Kubeconfig(), "--cgroup-parent", p.Cgroup, "--detach",
-		"--config=", // that of the machine is for the machine's own peer
+		"name": p.Name, "data-dir": p.Dir, "state-dir": p.StateDir(),
+		"kubeconfig-out": p.Kubeconfig(), "cgroup-parent": p.Cgroup,
 		// The disk is the whole machine's: how full it is is not the lab's concern.
-		"--eviction-hard", "memory.available<100Mi", "--image-gc-high-threshold", "100",
+		"eviction-hard": []string{"memory.available<100Mi"}, "image-gc-high-threshold": 100,
+	}, "", "  ")
+	if err == nil {
+		err = atomicfile.Write(p.ConfigFile(), append(text, '\n'), 0o600)
 	}
+	if err != nil {
+		return fmt.Errorf("write configuration of %s: %w", p.Name, err)
+	}
+	return nil
 }
 
 // First implements Commands.
-func (s Skein) First(p Peer) []string { return append([]string{s.Program, "up"}, s.peerFlags(p)...) }
+func (s Skein) First(p Peer) []string {
+	return []string{s.Program, "up", "--config", p.ConfigFile(), "--detach"}
+}
 
 // Token implements Commands.
-func (s Skein) Token(Peer) []string {
-	return []string{s.Program, "token", "create", "--quiet", "--ttl", "1h"}
+func (s Skein) Token(_ Peer, worker bool) []string {
+	return []string{s.Program, "token", "create", "--quiet", "--ttl", "1h", fmt.Sprintf("--worker=%t", worker)}
 }
 
 // Join implements Commands.
 func (s Skein) Join(p, at Peer, tokenFile string) []string {
-	return append([]string{s.Program, "join", at.Address.String(), "--token-file", tokenFile}, s.peerFlags(p)...)
+	return []string{s.Program, "join", at.Address.String(), "--token-file", tokenFile, "--config", p.ConfigFile(), "--detach"}
 }
 
 // Start implements Commands.

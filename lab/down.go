@@ -66,7 +66,7 @@ func endStrays(ctx context.Context, dir string) error {
 		if err != nil || len(pids) == 0 {
 			return err
 		}
-		if err := killOnce(pids); err != nil {
+		if err := signalAll(pids, unix.SIGKILL); err != nil {
 			return err
 		}
 		if err := sleep.For(ctx, pollPause); err != nil {
@@ -107,10 +107,10 @@ func findStrays(dir string) ([]int, error) {
 	return pids, nil
 }
 
-func killOnce(pids []int) error {
+func signalAll(pids []int, signal unix.Signal) error {
 	for _, pid := range pids {
-		if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
-			return fmt.Errorf("kill process %d: %w", pid, err)
+		if err := unix.Kill(pid, signal); err != nil && !errors.Is(err, unix.ESRCH) {
+			return fmt.Errorf("send %v to process %d: %w", signal, pid, err)
 		}
 	}
 	return nil

@@ -13,10 +13,9 @@ import (
 )
 
 // The fabric is a network namespace with one bridge and a port for each peer,
-// and no way out: what peers send to elsewhere reaches the bridge's address
-// and ends there, because nothing forwards it. A partition is a second bridge
-// that some ports are moved to; so it needs no rule, and links stay up, as
-// when a switch behind them fails.
+// and no way out: what peers send to elsewhere is refused there, so that the pull of an
+// image fails at once. A partition is a second bridge that some ports are moved to;
+// so it needs no rule, and links stay up, as when a switch behind them fails.
 
 const (
 	fabricNS   = "fabric"
@@ -64,6 +63,9 @@ func ensureFabric(dir string, peers []Peer) error {
 		if err := ensureAddress(h, bridge, fabricGateway()); err != nil {
 			return err
 		}
+		if err := refuseElsewhere(h); err != nil {
+			return err
+		}
 		for _, p := range peers {
 			if err := ensurePeer(h, dir, p); err != nil {
 				return fmt.Errorf("link peer %s: %w", p.Name, err)
@@ -71,6 +73,26 @@ func ensureFabric(dir string, peers []Peer) error {
 		}
 		return nil
 	})
+}
+
+// refuseElsewhere makes all addresses outside the fabric its own: nobody listens there. The
+// route is in the main table, where that of the peers comes first.
+func refuseElsewhere(h *netlink.Handle) error {
+	if err := linkUp(h, "lo"); err != nil {
+		return err
+	}
+	lo, err := h.LinkByName("lo")
+	if err != nil {
+		return fmt.Errorf("find lo: %w", err)
+	}
+	all := &net.IPNet{IP: net.IPv4zero.To4(), Mask: net.CIDRMask(0, 32)}
+	err = h.RouteReplace(&netlink.Route{
+		LinkIndex: lo.Attrs().Index, Dst: all, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST, Table: unix.RT_TABLE_MAIN,
+	})
+	if err != nil {
+		return fmt.Errorf("refuse what goes elsewhere: %w", err)
+	}
+	return nil
 }
 
 func ensureBridge(h *netlink.Handle, name string) error {
@@ -171,6 +193,11 @@ func connectPartitions(dir string, peers []Peer) error {
 				return fmt.Errorf("rewire peer %s: %w", p.Name, err)
 			}
 		}
+		for _, p := range peers {
+			if err := setMute(dir, p); err != nil {
+				return fmt.Errorf("rewire peer %s: %w", p.Name, err)
+			}
+		}
 		links, err := h.LinkList()
 		if err != nil {
 			return fmt.Errorf("list links: %w", err)
@@ -181,6 +208,29 @@ func connectPartitions(dir string, peers []Peer) error {
 					return fmt.Errorf("remove bridge: %w", err)
 				}
 			}
+		}
+		return nil
+	})
+}
+
+// setMute gives the peer's device a queue that drops everything, or takes it away.
+func setMute(dir string, p Peer) error {
+	return withNetlink(namespacePath(dir, p.Name), func(h *netlink.Handle, _ int) error {
+		dev, err := h.LinkByName(peerDevice)
+		if err != nil {
+			return fmt.Errorf("find %s: %w", peerDevice, err)
+		}
+		queue := &netlink.GenericQdisc{
+			QdiscAttrs: netlink.QdiscAttrs{LinkIndex: dev.Attrs().Index, Parent: netlink.HANDLE_ROOT, Handle: netlink.MakeHandle(1, 0)},
+			QdiscType:  "blackhole",
+		}
+		if p.Mute {
+			err = h.QdiscReplace(queue)
+		} else if err = h.QdiscDel(queue); errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) {
+			err = nil // it has none
+		}
+		if err != nil {
+			return fmt.Errorf("set queue of %s: %w", peerDevice, err)
 		}
 		return nil
 	})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -18,6 +17,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"skein.dev/skein/api/duplex"
+	"skein.dev/skein/api/osthread"
 	"skein.dev/skein/api/sleep"
 )
 
@@ -59,7 +60,7 @@ func (l *Lab) ensureForwarder(ctx context.Context, s *state) error {
 		defer func() { _ = file.Close() }()
 		cmd.ExtraFiles = append(cmd.ExtraFiles, file)
 	}
-	err = onThread(func() error {
+	err = osthread.Do(func() error {
 		v2, err := joinThread(group)
 		if err != nil {
 			return err
@@ -182,7 +183,7 @@ func forwardConns(ctx context.Context, dir string, ln net.Listener, f forward, w
 			defer func() { _ = to.Close() }()
 			stop := context.AfterFunc(ctx, func() { _ = c.Close(); _ = to.Close() })
 			defer stop()
-			copyBothWays(c, to)
+			duplex.Copy(c, to)
 		})
 	}
 }
@@ -198,11 +199,11 @@ func dialPeer(ctx context.Context, dir string, f forward) (net.Conn, error) {
 	dial := func(ctx context.Context, p Peer) (net.Conn, error) {
 		return dialWithin(ctx, namespacePath(dir, p.Name), net.JoinHostPort(p.Address.String(), strconv.Itoa(f.target)))
 	}
-	candidates := s.Peers
+	candidates := s.listFull()
 	if f.peer != "" {
 		candidates = slices.DeleteFunc(slices.Clone(s.Peers), func(p Peer) bool { return p.Name != f.peer })
 	} else if s.isCut() {
-		candidates = orderBySide(s.Peers)
+		candidates = orderBySide(candidates)
 		if i := findReady(ctx, candidates, dial); i > 0 {
 			candidates = slices.Concat(candidates[i:], candidates[:i])
 		}
@@ -221,7 +222,7 @@ func dialPeer(ctx context.Context, dir string, f forward) (net.Conn, error) {
 // dialWithin connects from inside the peer's namespace, where its own address works even
 // while it is cut off. A socket stays in the namespace of the thread that made it.
 func dialWithin(ctx context.Context, ns, addr string) (c net.Conn, err error) {
-	err = onThread(func() error {
+	err = osthread.Do(func() error {
 		if err := enterNamespace(ns, unix.CLONE_NEWNET); err != nil {
 			return err
 		}
@@ -234,24 +235,4 @@ func dialWithin(ctx context.Context, ns, addr string) (c net.Conn, err error) {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
 	return c, nil
-}
-
-// copyBothWays copies between a and b until both directions have ended.
-func copyBothWays(a, b net.Conn) {
-	var both sync.WaitGroup
-	both.Go(func() { copyOneWay(a, b) })
-	both.Go(func() { copyOneWay(b, a) })
-	both.Wait()
-}
-
-func copyOneWay(to, from net.Conn) {
-	_, err := io.Copy(to, from)
-	if err != nil { // broken: let the other direction end, too
-		_ = to.Close()
-		_ = from.Close()
-		return
-	}
-	if t, ok := to.(*net.TCPConn); ok {
-		_ = t.CloseWrite()
-	}
 }

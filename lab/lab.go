@@ -31,6 +31,9 @@ type Config struct {
 	Dir string
 	// Commands makes the command lines of peers.
 	Commands Commands
+	// HasLeft reports whether the peer whose data are in dataDir is no member of the mesh any
+	// more, as far as its machine knows. Nil says so of none.
+	HasLeft func(dataDir string) bool
 	// Forwarder is the command line of a process that calls [Forward] with Dir.
 	Forwarder []string
 	// Out takes progress and the peers' own messages; nil discards them.
@@ -63,6 +66,9 @@ func New(cfg Config) (*Lab, error) {
 	cfg.Dir = dir
 	if cfg.Out == nil {
 		cfg.Out = io.Discard
+	}
+	if cfg.HasLeft == nil {
+		cfg.HasLeft = func(string) bool { return false }
 	}
 	return &Lab{cfg: cfg, name: nameOf(dir)}, nil
 }

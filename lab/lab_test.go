@@ -201,6 +201,66 @@ func TestCutSeparatesAndHealJoins(t *testing.T) {
 	}
 }
 
+func TestAMutePeerHearsAndIsNotHeard(t *testing.T) {
+	l := newLab(t)
+	up(t, l, 2)
+	st := status(t, l)
+	reaches := func() bool { return ask(t, st.Peers[1].API, "dial "+st.Peers[0].Address.String()) == "p1" }
+	if !reaches() {
+		t.Fatal("p2 does not reach p1 at first")
+	}
+	heard := func() string {
+		var out bytes.Buffer
+		if err := l.Exec(t.Context(), "p1", []string{"awk", "/eth0/ {print $3}", "/proc/self/net/dev"}, nil, &out, os.Stderr); err != nil {
+			t.Fatal(err)
+		}
+		return out.String()
+	}
+	if err := l.Mute(t.Context(), "p1"); err != nil {
+		t.Fatal(err)
+	}
+	before := heard()
+	if reaches() {
+		t.Error("p1 answers though it is mute")
+	}
+	if heard() == before {
+		t.Error("p1 does not hear p2")
+	}
+	if err := l.Heal(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if !reaches() {
+		t.Error("healed: p2 does not reach p1")
+	}
+}
+
+func TestAPausedPeerGoesOnWhereItWas(t *testing.T) {
+	l := newLab(t)
+	up(t, l, 1)
+	p := status(t, l).Peers[0]
+	pid, err := os.ReadFile(filepath.Join(p.Dir, "pid"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	isStopped := func() bool {
+		stat, err := os.ReadFile("/proc/" + string(pid) + "/stat")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.Contains(string(stat), ") T ")
+	}
+	if err := l.Pause(t.Context(), "p1", ""); err != nil {
+		t.Fatal(err)
+	}
+	waitFor(t, "the server to stand still", isStopped)
+	if err := l.Resume(t.Context(), "p1"); err != nil {
+		t.Fatal(err)
+	}
+	if got := ask(t, p.API, "who"); got != "p1" {
+		t.Errorf("it answers %q", got)
+	}
+}
+
 func TestExecSeesThePeersWorld(t *testing.T) {
 	l := newLab(t)
 	up(t, l, 2)
@@ -218,6 +278,41 @@ func TestExecSeesThePeersWorld(t *testing.T) {
 	}
 	if err := l.Exec(t.Context(), "p9", []string{"true"}, nil, nil, nil); !errors.Is(err, lab.ErrNoPeer) {
 		t.Errorf("on no peer: %v", err)
+	}
+}
+
+func TestTheWorldIsRefusedAtOnce(t *testing.T) {
+	l := newLab(t)
+	up(t, l, 2)
+	for _, way := range []string{"tcp", "udp"} {
+		var out bytes.Buffer
+		// A refused UDP port is told with the second datagram.
+		err := l.Exec(t.Context(), "p1", []string{"bash", "-c", "exec 3<>/dev/$0/192.0.2.1/53; echo >&3; sleep 0.2; echo >&3", way}, nil, &out, &out)
+		if err == nil || !strings.Contains(out.String(), "refused") {
+			t.Errorf("%s: %v: %s", way, err, out.String())
+		}
+	}
+}
+
+func TestExecFindsRelativePathsAndThePeersConfiguration(t *testing.T) {
+	l := newLab(t)
+	up(t, l, 1)
+	t.Chdir(t.TempDir())
+	if err := os.WriteFile("show", []byte("#!/bin/sh\ncat $1 $SKEIN_CONFIG\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile("notes", []byte("beside it"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var out bytes.Buffer
+	if err := l.Exec(t.Context(), "p1", []string{"./show", "notes"}, nil, &out, os.Stderr); err != nil {
+		t.Fatal(err)
+	}
+	p := status(t, l).Peers[0]
+	for _, want := range []string{"beside it", `"name": "p1"`, p.Dir + `"`, p.Dir + `.run"`, p.Kubeconfig(), labName(dirOf(t, l)) + `/p1"`} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("output lacks %q:\n%s", want, out.String())
+		}
 	}
 }
 
@@ -307,6 +402,34 @@ func TestAPeerThatLeavesMakesRoomForAnother(t *testing.T) {
 	}
 	if err := l.Leave(t.Context(), "p3"); !errors.Is(err, lab.ErrStopped) {
 		t.Errorf("one that is off leaves: %v", err)
+	}
+}
+
+func TestAPeerThatWasRemovedJoinsAnewOrGoes(t *testing.T) {
+	l := newLab(t)
+	up(t, l, 3)
+	dir := dirOf(t, l)
+	for _, name := range []string{"p2", "p3"} {
+		if err := l.Kill(t.Context(), name, ""); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, name, "removed"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	err := l.Start(t.Context(), "p2")
+	if err == nil || !strings.Contains(err.Error(), "no member of the mesh any more") {
+		t.Errorf("start: %v", err)
+	}
+	if err := l.Leave(t.Context(), "p3"); err != nil {
+		t.Errorf("leave: %v", err)
+	}
+	up(t, l, 2)
+	if st := status(t, l); len(st.Peers) != 2 || ask(t, st.Peers[1].API, "who") != "p2" {
+		t.Errorf("after up: %+v", st.Peers)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "p2", "removed")); err == nil {
+		t.Error("p2 has its old data")
 	}
 }
 

@@ -11,13 +11,14 @@ import (
 )
 
 // Leave takes a peer out of the mesh in order, then out of the lab with all
-// that it had. It must run: the others learn from itself that it goes.
+// that it had. It must run, for the others learn from itself that it goes, unless it is
+// no member of the mesh any more.
 func (l *Lab) Leave(ctx context.Context, name string) error {
 	return l.withPeer(ctx, name, func(s *state, p *Peer) error {
 		if len(s.Peers) == 1 {
 			return hint.Add(fmt.Errorf("peer %s: it is the lab's last", name), "`skein lab down` takes the lab away")
 		}
-		if p.Made {
+		if p.Made && !l.cfg.HasLeft(p.Dir) {
 			if !l.acceptsConns(ctx, *p) {
 				return hint.Add(fmt.Errorf("peer %s: %w", name, ErrStopped), fmt.Sprintf("`skein lab start %s` first", name))
 			}
@@ -44,8 +45,8 @@ func (l *Lab) removePeer(ctx context.Context, p Peer) error {
 	if err := errors.Join(removeCgroup(ctx, p.Cgroup), removeLink(l.cfg.Dir, p), unpinNamespace(namespacePath(l.cfg.Dir, p.Name))); err != nil {
 		return err
 	}
-	for _, dir := range []string{p.Dir, p.StateDir(), p.PluginDir()} {
-		if err := os.RemoveAll(dir); err != nil {
+	for _, path := range []string{p.Dir, p.StateDir(), p.PluginDir(), p.ConfigFile()} {
+		if err := os.RemoveAll(path); err != nil {
 			return fmt.Errorf("clear directory: %w", err)
 		}
 	}

@@ -6,27 +6,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 
 	"golang.org/x/sys/unix"
-)
 
-// onThread runs f on an operating system thread that is thrown away after it,
-// so that f may change the thread's namespaces and cgroups. It is never the
-// main thread, which cannot be thrown away.
-func onThread(f func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
-		if unix.Gettid() == os.Getpid() {
-			done <- onThread(f)
-			return
-		}
-		done <- f()
-	}()
-	return <-done
-}
+	"skein.dev/skein/api/osthread"
+)
 
 // pinNamespace makes a network namespace and binds it to a file, unless that
 // has been done. The namespace lives until the file is unbound and the last
@@ -45,7 +30,7 @@ func pinNamespace(path string) error {
 	if err := f.Close(); err != nil {
 		return fmt.Errorf("pin namespace: %w", err)
 	}
-	return onThread(func() error {
+	return osthread.Do(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("make network namespace: %w", err)
 		}

@@ -10,6 +10,10 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"golang.org/x/sys/unix"
+
+	"skein.dev/skein/api/hint"
 )
 
 // startupWatch is the wait for an early failure of a peer that cannot become ready yet,
@@ -36,32 +40,47 @@ func (l *Lab) Start(ctx context.Context, name string) error {
 			return err
 		}
 		start, err := l.startPeer(ctx, *p)
-		if err != nil {
-			return err
+		if err == nil {
+			err = start.waitReady(ctx, l.hasMajorityWith(ctx, s, *p))
 		}
-		return start.waitReady(ctx, l.hasMajorityWith(ctx, s, *p))
+		if err != nil && l.cfg.HasLeft(p.Dir) {
+			return hint.Add(fmt.Errorf("peer %s: it is no member of the mesh any more", name),
+				fmt.Sprintf("`skein lab up` has it join anew, `skein lab leave %s` takes it out of the lab", name))
+		}
+		return err
 	})
 }
 
 // startMade starts all peers of the mesh that do not run, at once: after a
-// power cut one alone waits for the others.
+// power cut one alone waits for the others. Those that turn out to be no members
+// any more are to be made anew.
 func (l *Lab) startMade(ctx context.Context, s *state) error {
-	var all []*startingPeer
-	for _, p := range s.Peers {
-		if !p.Made || l.acceptsConns(ctx, p) {
+	starting := make([]*startingPeer, len(s.Peers))
+	for i := range s.Peers {
+		p := &s.Peers[i]
+		if !p.Made || l.acceptsConns(ctx, *p) {
 			continue
 		}
-		start, err := l.startPeer(ctx, p)
-		if err != nil {
+		if p.Made = !l.cfg.HasLeft(p.Dir); !p.Made {
+			continue
+		}
+		var err error
+		if starting[i], err = l.startPeer(ctx, *p); err != nil {
 			return err
 		}
-		all = append(all, start)
 	}
-	for _, start := range all {
+	for i, start := range starting {
+		if start == nil {
+			continue
+		}
+		p := &s.Peers[i]
 		if err := start.waitReady(ctx, true); err != nil {
+			if p.Made = !l.cfg.HasLeft(p.Dir); !p.Made {
+				continue
+			}
 			return err
 		}
-		l.say("peer %s is up", start.peer.Name)
+		l.say("peer %s is up", p.Name)
 	}
 	return nil
 }
@@ -125,7 +144,7 @@ func (s *startingPeer) waitReady(ctx context.Context, ready bool) error {
 // hasMajorityWith reports whether a majority of the mesh's peers runs once p runs.
 func (l *Lab) hasMajorityWith(ctx context.Context, s *state, p Peer) bool {
 	all, running := 0, 0
-	for _, q := range s.Peers {
+	for _, q := range s.listFull() {
 		if !q.Made {
 			continue
 		}
@@ -167,9 +186,32 @@ func (l *Lab) Stop(ctx context.Context, name string) error {
 // the peer's, such as "daemon", or all of them, containers included, if part
 // is empty, as when the power fails.
 func (l *Lab) Kill(ctx context.Context, name, part string) error {
+	return l.withProcesses(ctx, name, part, func(p *Peer, pids []int) error {
+		if part == "" {
+			return killAll(ctx, p.Cgroup)
+		}
+		return signalAll(pids, unix.SIGKILL)
+	})
+}
+
+// Pause stops all processes of a peer where they are, containers included, as when the
+// machine is suspended; with part set only those in that cgroup below the peer's. Resume
+// lets them go on.
+func (l *Lab) Pause(ctx context.Context, name, part string) error {
+	return l.withProcesses(ctx, name, part, func(_ *Peer, pids []int) error { return signalAll(pids, unix.SIGSTOP) })
+}
+
+// Resume lets all processes of a peer go on that [Lab.Pause] has stopped.
+func (l *Lab) Resume(ctx context.Context, name string) error {
+	return l.withProcesses(ctx, name, "", func(_ *Peer, pids []int) error { return signalAll(pids, unix.SIGCONT) })
+}
+
+// withProcesses calls f with the processes of a peer in the cgroup part below the peer's,
+// or with all of them if part is empty. It fails if there are none.
+func (l *Lab) withProcesses(ctx context.Context, name, part string, f func(p *Peer, pids []int) error) error {
 	return l.withPeer(ctx, name, func(_ *state, p *Peer) error {
 		if part != "" && !filepath.IsLocal(part) {
-			return fmt.Errorf("kill %s of %s: not a cgroup below the peer's", part, name)
+			return fmt.Errorf("processes %s of %s: not a cgroup below the peer's", part, name)
 		}
 		pids, err := listProcesses(filepath.Join(p.Cgroup, part))
 		if err != nil {
@@ -178,10 +220,22 @@ func (l *Lab) Kill(ctx context.Context, name, part string) error {
 		if len(pids) == 0 {
 			return fmt.Errorf("peer %s: %w", name, ErrStopped)
 		}
-		if part == "" {
-			return killAll(ctx, p.Cgroup)
+		return f(p, pids)
+	})
+}
+
+// Mute has all that the named peers send be lost; they still hear the others. [Lab.Heal]
+// ends it.
+func (l *Lab) Mute(ctx context.Context, names ...string) error {
+	return l.changeCuts(ctx, func(s *state) error {
+		for _, name := range names {
+			p, err := s.findPeer(name)
+			if err != nil {
+				return err
+			}
+			p.Mute = true
 		}
-		return killOnce(pids)
+		return nil
 	})
 }
 
@@ -235,7 +289,7 @@ func (l *Lab) Move(ctx context.Context, names ...string) error {
 func (l *Lab) Heal(ctx context.Context) error {
 	return l.changeCuts(ctx, func(s *state) error {
 		for i := range s.Peers {
-			s.Peers[i].Cut = 0
+			s.Peers[i].Cut, s.Peers[i].Mute = 0, false
 		}
 		return nil
 	})

@@ -15,16 +15,19 @@ import (
 	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/osthread"
 )
 
-// DataDirEnv names the variable with the data directory of the lab's peer on which a
-// command runs: the mesh's verbs then act on that peer, as they do on a machine of its own.
-const DataDirEnv = "SKEIN_DATA_DIR"
+// ConfigEnv names the variable with the path of the configuration file of the lab's peer on
+// which a command runs: the mesh's verbs then find that peer, or make one in its place, as
+// they do on a machine of its own.
+const ConfigEnv = "SKEIN_CONFIG"
 
-// stdio holds the standard streams of a process.
+// stdio holds the standard streams of a process, and its working directory.
 type stdio struct {
 	in       io.Reader
 	out, err io.Writer
+	dir      string // the root if empty
 }
 
 // startProcess starts argv in the peer's namespaces and cgroup. A peer that does not
@@ -36,14 +39,17 @@ func startProcess(ctx context.Context, dir string, p Peer, argv []string, io std
 	if err != nil {
 		return nil, err
 	}
+	if err := writeConfig(p); err != nil {
+		return nil, err
+	}
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = io.in, io.out, io.err
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+p.Kubeconfig(), DataDirEnv+"="+p.Dir)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Dir = io.in, io.out, io.err, io.dir
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+p.Kubeconfig(), ConfigEnv+"="+p.ConfigFile())
 	if p.Outside {
 		cmd.Env = append(cmd.Env, proxyEnv()...)
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	err = onThread(func() error {
+	err = osthread.Do(func() error {
 		if err := enterNamespace(namespacePath(dir, p.Name), unix.CLONE_NEWNET); err != nil {
 			return err
 		}
@@ -190,19 +196,23 @@ func readReason(err error, said string) error {
 	return err
 }
 
-// Exec runs argv on the peer with the caller's streams. An exit code that is
-// not 0 is an *exec.ExitError.
+// Exec runs argv on the peer with the caller's working directory and these streams. An exit
+// code that is not 0 is an *exec.ExitError.
 func (l *Lab) Exec(ctx context.Context, name string, argv []string, in io.Reader, out, errOut io.Writer) error {
 	if len(argv) == 0 {
 		return errors.New("exec: no command given")
 	}
+	dir, err := os.Getwd()
+	if err != nil {
+		return fmt.Errorf("find working directory: %w", err)
+	}
 	var cmd *exec.Cmd
-	err := l.withPeer(ctx, name, func(_ *state, p *Peer) error {
+	err = l.withPeer(ctx, name, func(_ *state, p *Peer) error {
 		path, err := exec.LookPath(argv[0])
 		if err != nil {
 			return err //nolint:wrapcheck // it names the command
 		}
-		cmd, err = startProcess(ctx, l.cfg.Dir, *p, append([]string{path}, argv[1:]...), stdio{in, out, errOut})
+		cmd, err = startProcess(ctx, l.cfg.Dir, *p, append([]string{path}, argv[1:]...), stdio{in, out, errOut, dir})
 		return err
 	})
 	if err != nil {

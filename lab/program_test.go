@@ -88,6 +88,9 @@ func startServer(verb string, args []string) error {
 	if answers(addr) {
 		return errors.New("it runs already")
 	}
+	if wasRemoved(dir) {
+		return errors.New("the mesh has no such peer")
+	}
 	if err := os.MkdirAll(filepath.Join(dir+".run", "mnt"), 0o700); err != nil {
 		return err
 	}
@@ -119,6 +122,12 @@ func startServer(verb string, args []string) error {
 		time.Sleep(10 * time.Millisecond)
 	}
 	return errors.New("not ready")
+}
+
+// wasRemoved reports whether the test says that the mesh has removed the peer with its data in dir.
+func wasRemoved(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, "removed"))
+	return err == nil
 }
 
 func anyAnswers(addrs []string) bool {
@@ -245,8 +254,8 @@ func (c commands) peer(verb string, p lab.Peer, more ...string) []string {
 	return append([]string{c.self, verb, p.Name, p.Address.String(), p.Dir, p.Cgroup}, more...)
 }
 
-func (c commands) First(p lab.Peer) []string { return c.peer("up", p) }
-func (c commands) Token(lab.Peer) []string   { return []string{c.self, "token"} }
+func (c commands) First(p lab.Peer) []string     { return c.peer("up", p) }
+func (c commands) Token(lab.Peer, bool) []string { return []string{c.self, "token"} }
 func (c commands) Join(p, _ lab.Peer, tokenFile string) []string {
 	return c.peer("join", p, tokenFile)
 }
@@ -268,7 +277,7 @@ func newLab(t *testing.T) *lab.Lab {
 		t.Fatal(err)
 	}
 	l, err := lab.New(lab.Config{
-		Dir: dir, Commands: commands{self}, Forwarder: []string{self, "forward", dir}, Out: testWriter{t},
+		Dir: dir, Commands: commands{self}, HasLeft: wasRemoved, Forwarder: []string{self, "forward", dir}, Out: testWriter{t},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -16,7 +16,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"skein.dev/skein/api/duplex"
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/osthread"
 )
 
 // A lab that may reach the world does so through an HTTP proxy at the fabric's
@@ -56,7 +58,7 @@ func proxyEnv() []string {
 
 // listenOutside listens at the proxy's address in the fabric.
 func listenOutside(ctx context.Context, dir string) (ln net.Listener, err error) {
-	err = onThread(func() error {
+	err = osthread.Do(func() error {
 		if err := enterNamespace(namespacePath(dir, fabricNS), unix.CLONE_NEWNET); err != nil {
 			return err
 		}
@@ -129,7 +131,7 @@ func serveConnect(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	copyBothWays(from, to)
+	duplex.Copy(from, to)
 }
 
 // askProxy asks the machine's proxy for a connection to host.

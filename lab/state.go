@@ -31,8 +31,12 @@ type Peer struct {
 	Node int `json:"node"`
 	// Made says that it has joined the mesh, or made it.
 	Made bool `json:"made"`
+	// Worker says that it has no replica and no keys of the mesh.
+	Worker bool `json:"worker,omitempty"`
 	// Cut numbers the partition it is in; 0 is the rest.
 	Cut int `json:"cut"`
+	// Mute says that all it sends is lost; it still hears the others.
+	Mute bool `json:"mute,omitempty"`
 	// Outside says that it was started with the lab's proxy to the world.
 	Outside bool `json:"outside,omitempty"`
 }
@@ -44,6 +48,10 @@ func (p Peer) StateDir() string { return p.Dir + ".run" }
 
 // PluginDir returns the directory that the peer has as /opt/cni/bin.
 func (p Peer) PluginDir() string { return p.Dir + ".plugins" }
+
+// ConfigFile returns the path of the peer's configuration file. It is beside the data
+// directory, which goes with the peer.
+func (p Peer) ConfigFile() string { return p.Dir + ".yaml" }
 
 // Kubeconfig returns the path of the kubeconfig that the peer writes.
 func (p Peer) Kubeconfig() string { return filepath.Join(p.Dir, "kubeconfig.yaml") }
@@ -94,6 +102,11 @@ func (s *state) findPeer(name string) (*Peer, error) {
 		names.WriteString(" " + p.Name)
 	}
 	return nil, fmt.Errorf("peer %q: %w: it has%s", name, ErrNoPeer, names.String())
+}
+
+// listFull returns the peers that are no workers.
+func (s *state) listFull() []Peer {
+	return slices.DeleteFunc(slices.Clone(s.Peers), func(p Peer) bool { return p.Worker })
 }
 
 // freeAddress returns an address that no peer has, and none had recently.

@@ -50,7 +50,7 @@ func (l *Lab) Status() (Status, error) {
 const failoverContext = "lab"
 
 // Kubeconfig writes an administrator's kubeconfig that works on the machine
-// itself and returns its path. It has one context a peer, of the peer's name,
+// itself and returns its path. It has one context a full peer, of the peer's name,
 // and the current one, "lab", leads to any peer that answers.
 func (l *Lab) Kubeconfig() (string, error) {
 	s, err := readState(l.cfg.Dir)
@@ -59,7 +59,7 @@ func (l *Lab) Kubeconfig() (string, error) {
 	}
 	out := clientcmdapi.NewConfig()
 	var found *clientcmdapi.Cluster
-	for _, p := range s.Peers {
+	for _, p := range s.listFull() { // a worker's kubeconfig is no administrator's
 		if !p.Made {
 			continue
 		}

@@ -18,6 +18,8 @@ type Mesh struct {
 	// Peers is how many peers the lab has, 3 if 0. A lab that exists keeps
 	// its peers and can grow.
 	Peers int
+	// Workers is how many workers it has beside them; those that are there stay.
+	Workers int
 	// Internet lets the peers pull images from wherever this machine can; else
 	// nothing of theirs gets out.
 	Internet bool
@@ -32,6 +34,9 @@ func (l *Lab) Up(ctx context.Context, m Mesh) error {
 	if m.Peers < 0 || m.Peers > maxPeers {
 		return fmt.Errorf("lab of %d peers: it can have 1 to %d", m.Peers, maxPeers)
 	}
+	if m.Workers < 0 || m.Workers > maxPeers {
+		return fmt.Errorf("lab with %d workers: it can have up to %d", m.Workers, maxPeers)
+	}
 	return l.withLock(ctx, func() error {
 		s, err := readState(l.cfg.Dir)
 		if errors.Is(err, ErrNoLab) {
@@ -45,7 +50,7 @@ func (l *Lab) Up(ctx context.Context, m Mesh) error {
 				return err
 			}
 		}
-		if err := l.planPeers(ctx, s, m.Peers); err != nil {
+		if err := l.planPeers(ctx, s, m); err != nil {
 			return err
 		}
 		if err := ensureFabric(l.cfg.Dir, s.Peers); err != nil {
@@ -69,12 +74,14 @@ func (l *Lab) Up(ctx context.Context, m Mesh) error {
 }
 
 // planPeers adds the peers that are missing to s and chooses their ports.
-func (l *Lab) planPeers(ctx context.Context, s *state, peers int) error {
-	if peers == 0 {
-		peers = max(3, len(s.Peers))
+func (l *Lab) planPeers(ctx context.Context, s *state, m Mesh) error {
+	full := len(s.listFull())
+	workers := len(s.Peers) - full
+	if m.Peers == 0 {
+		m.Peers = max(3, full)
 	}
-	if peers < len(s.Peers) {
-		return hint.Add(fmt.Errorf("lab of %d peers: it has %d already", peers, len(s.Peers)), "`skein lab leave PEER` takes one out")
+	if m.Peers < full {
+		return hint.Add(fmt.Errorf("lab of %d peers: it has %d already", m.Peers, full), "`skein lab leave PEER` takes one out")
 	}
 	var err error
 	if s.Any == 0 {
@@ -82,21 +89,43 @@ func (l *Lab) planPeers(ctx context.Context, s *state, peers int) error {
 			return err
 		}
 	}
-	for i := 0; len(s.Peers) < peers; i++ {
-		name := "p" + strconv.Itoa(i+1)
-		if _, err := s.findPeer(name); err == nil {
-			continue
-		}
-		p := Peer{Name: name, Address: peerAddress(i), Dir: filepath.Join(l.cfg.Dir, name), Cgroup: l.peerCgroup(name), Outside: s.Outside}
-		if p.API, err = freePort(ctx, 16443+i+1); err != nil {
+	for i := 0; full < m.Peers; i++ {
+		added, err := l.planPeer(ctx, s, Peer{Name: "p" + strconv.Itoa(i+1), Address: peerAddress(i)}, i+1)
+		if err != nil {
 			return err
 		}
-		if p.Node, err = freePort(ctx, 20250+i+1); err != nil {
+		full += added
+	}
+	for i := 0; workers < m.Workers; i++ {
+		at, err := s.freeAddress()
+		if err != nil {
 			return err
 		}
-		s.Peers = append(s.Peers, p)
+		added, err := l.planPeer(ctx, s, Peer{Name: "w" + strconv.Itoa(i+1), Address: at, Worker: true}, maxPeers+i+1)
+		if err != nil {
+			return err
+		}
+		workers += added
 	}
 	return l.writeState(s)
+}
+
+// planPeer adds p to s unless there is one of that name, and returns how many it has added. The
+// ports that it would like begin at those of the lab.
+func (l *Lab) planPeer(ctx context.Context, s *state, p Peer, port int) (int, error) {
+	if _, err := s.findPeer(p.Name); err == nil {
+		return 0, nil
+	}
+	p.Dir, p.Cgroup, p.Outside = filepath.Join(l.cfg.Dir, p.Name), l.peerCgroup(p.Name), s.Outside
+	var err error
+	if p.API, err = freePort(ctx, 16443+port); err != nil {
+		return 0, err
+	}
+	if p.Node, err = freePort(ctx, 20250+port); err != nil {
+		return 0, err
+	}
+	s.Peers = append(s.Peers, p)
+	return 1, nil
 }
 
 // freePort returns the preferred loopback port, or any if that is taken.
@@ -135,7 +164,7 @@ func (l *Lab) makePeer(ctx context.Context, s *state, p *Peer) error {
 	if at := findMade(s); at == nil {
 		argv = l.cfg.Commands.First(*p)
 	} else {
-		token, err := l.runToEnd(ctx, *at, l.cfg.Commands.Token(*at))
+		token, err := l.runToEnd(ctx, *at, l.cfg.Commands.Token(*at, p.Worker))
 		if err != nil {
 			return err
 		}
@@ -155,10 +184,10 @@ func (l *Lab) makePeer(ctx context.Context, s *state, p *Peer) error {
 	return l.writeState(s)
 }
 
-// findMade returns a peer that is part of the mesh and not cut off; nil if there is none.
+// findMade returns a full peer that is part of the mesh and not cut off; nil if there is none.
 func findMade(s *state) *Peer {
 	for i := range s.Peers {
-		if s.Peers[i].Made && s.Peers[i].Cut == 0 {
+		if s.Peers[i].Made && !s.Peers[i].Worker && s.Peers[i].Cut == 0 {
 			return &s.Peers[i]
 		}
 	}

@@ -1,7 +1,9 @@
 package link
 
 import (
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -30,8 +32,11 @@ type Clients struct {
 	strangers       *stage.Stage
 	unauthenticated sync.Map // remote address → *client
 
-	mu          sync.Mutex     // guards the field below, and user and done of each client
-	connsByUser map[string]int // known connections by user
+	admitting sync.Mutex // held while one becomes a stranger: before that it is not pushed out
+
+	mu          sync.Mutex           // guards the fields below, and user and counted of each client
+	connsByUser map[string]int       // known connections by user
+	open        map[*clientConn]bool // all connections
 }
 
 // NewClients returns bounds for so many strangers, and for so many clients in
@@ -43,7 +48,7 @@ func NewClients(strangers, all int) *Clients {
 	if all == 0 {
 		all = maxClientConns()
 	}
-	return &Clients{maxOpen: int64(all), strangers: stage.New(strangers), connsByUser: make(map[string]int)}
+	return &Clients{maxOpen: int64(all), strangers: stage.New(strangers), connsByUser: make(map[string]int), open: make(map[*clientConn]bool)}
 }
 
 // maxClientConns leaves a quarter of the process's files for peers, the log
@@ -87,6 +92,7 @@ func (c *Clients) releaseUserSlot(one *clientConn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	one.counted = true
+	delete(c.open, one)
 	if one.user == "" {
 		return
 	}
@@ -105,15 +111,36 @@ type clientConn struct {
 	counted        bool   // it is known, or closed: no user is to count it any more
 }
 
-// admitConn counts conn, or refuses it: then there are no files left for clients.
+// admitConn counts conn, or refuses it: then there are no files left for clients. A stranger that
+// is pushed out makes room for it.
 func (c *Clients) admitConn(conn net.Conn) (net.Conn, bool) {
-	if c.openConns.Add(1) > c.maxOpen {
-		c.openConns.Add(-1)
+	one := &clientConn{Conn: conn, limits: c}
+	c.openConns.Add(1)
+	c.admitting.Lock()
+	one.leaveStrangers = c.strangers.Enter(one)
+	c.admitting.Unlock()
+	c.unauthenticated.Store(conn.RemoteAddr().String(), one)
+	if c.openConns.Load() > c.maxOpen {
+		_ = one.Close() // it is gone, one way or the other
 		return nil, false
 	}
-	one := &clientConn{Conn: conn, limits: c, leaveStrangers: c.strangers.Enter(conn)}
-	c.unauthenticated.Store(conn.RemoteAddr().String(), one)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !one.counted { // else it has been pushed out meanwhile
+		c.open[one] = true
+	}
 	return one, true
+}
+
+// CloseAll closes the connections of all clients. Those whose credentials are still good
+// connect again.
+func (c *Clients) CloseAll() {
+	c.mu.Lock()
+	all := slices.Collect(maps.Keys(c.open))
+	c.mu.Unlock()
+	for _, one := range all {
+		_ = one.Close() // whoever serves it finds out
+	}
 }
 
 // Close implements net.Conn.
@@ -145,6 +172,5 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		if counted, ok := l.clients.admitConn(conn); ok {
 			return counted, nil
 		}
-		_ = conn.Close() // it is gone, one way or the other
 	}
 }

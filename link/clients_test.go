@@ -63,6 +63,16 @@ func TestStrangersGiveWayToWhoComesAndKnownClientsToNobody(t *testing.T) {
 	}
 }
 
+func TestWhoHoldsAllConnectionsKeepsNobodyOut(t *testing.T) {
+	dial := limit(t, link.NewClients(2, 2)) // as for visitors of whom none is ever known
+	first, _ := dial()
+	second, _ := dial()
+	third, _ := dial()
+	if !closed(t, first) || closed(t, second) || closed(t, third) {
+		t.Error("a new client does not push out the oldest one")
+	}
+}
+
 func TestAUserIsAStrangerBeyondItsConnections(t *testing.T) {
 	c := link.NewClients(1, 20) // ten known connections a user
 	dial := limit(t, c)

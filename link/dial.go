@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"net/netip"
 	"time"
 
 	"skein.dev/skein/api/member"
@@ -28,11 +29,25 @@ func NewDialer(c Credentials) (*Dialer, error) {
 // has accepted. With want set it must be that very peer. A ctx without
 // deadline is bounded at 10 s for the handshake.
 func (d *Dialer) Dial(ctx context.Context, addr string, proto Protocol, want member.ServerID) (*Conn, error) {
+	return d.dialBy(ctx, d.net, addr, proto, want)
+}
+
+// DialFrom is [Dialer.Dial] from one of the machine's own addresses.
+func (d *Dialer) DialFrom(ctx context.Context, own netip.Addr, addr string, proto Protocol, want member.ServerID) (*Conn, error) {
+	by := d.net
+	by.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(own, 0))
+	return d.dialBy(ctx, by, addr, proto, want)
+}
+
+func (d *Dialer) dialBy(ctx context.Context, by net.Dialer, addr string, proto Protocol, want member.ServerID) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	raw, err := d.net.DialContext(ctx, "tcp", addr)
+	raw, err := by.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("dial peer: %w", err)
+	}
+	if tcp, ok := raw.(*net.TCPConn); ok && proto == Program {
+		_ = tcp.SetWriteBuffer(maxBulkBytesInFlight) // else the others wait longer
 	}
 	conn, err := d.openLink(ctx, raw, proto, want)
 	if err != nil {

@@ -54,7 +54,7 @@ func (c Credentials) replyToHello(ctx context.Context, t *tls.Conn) (*Conn, erro
 	mine := c.Mesh()
 	a := helloReply{Mesh: mine}
 	switch {
-	case h.Mesh != mine:
+	case !remote.Protocol.connects(mine, h.Mesh):
 		a.Code, a.Reason = codeOtherMesh, describeMeshMismatch(mine, h.Mesh)
 	case h.To != "" && h.To != c.Self:
 		a.Code, a.Reason = codeOtherPeer, "this is "+string(c.Self)
@@ -69,7 +69,7 @@ func (c Credentials) replyToHello(ctx context.Context, t *tls.Conn) (*Conn, erro
 	if a.Code != "" {
 		return nil, fmt.Errorf("refuse %s: %s", remote.Name, a.Reason)
 	}
-	return finishHandshake(t, remote)
+	return c.finishHandshake(t, remote)
 }
 
 // sendHello does the dialing end's half: it checks the other end's certificate, sends
@@ -98,10 +98,10 @@ func (c Credentials) sendHello(ctx context.Context, t *tls.Conn, want member.Ser
 	}
 	switch a.Code {
 	case "":
-		if a.Mesh != mine {
+		if !remote.Protocol.connects(mine, a.Mesh) {
 			return nil, fmt.Errorf("%w: %s", ErrOtherMesh, describeMeshMismatch(a.Mesh, mine))
 		}
-		return finishHandshake(t, remote)
+		return c.finishHandshake(t, remote)
 	case codeOtherMesh:
 		return nil, fmt.Errorf("%w: %s", ErrOtherMesh, a.Reason)
 	case codeOtherPeer:
@@ -110,6 +110,9 @@ func (c Credentials) sendHello(ctx context.Context, t *tls.Conn, want member.Ser
 		return nil, fmt.Errorf("%w %s: %s", ErrRefused, remote.Name, a.Reason)
 	}
 }
+
+// connects reports whether peers of the two meshes speak p with each other.
+func (p Protocol) connects(a, b Mesh) bool { return a == b || p == Keys && a.Cluster == b.Cluster }
 
 // describeMeshMismatch says which of cluster and incarnation differ.
 func describeMeshMismatch(there, here Mesh) string {
@@ -130,11 +133,15 @@ func setHandshakeDeadline(ctx context.Context, c net.Conn) error {
 	return nil
 }
 
-func finishHandshake(t *tls.Conn, r Remote) (*Conn, error) {
+func (c Credentials) finishHandshake(t *tls.Conn, r Remote) (*Conn, error) {
 	if err := t.SetDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
-	return &Conn{Conn: t, remote: r}, nil
+	conn := &Conn{Conn: t, remote: r, links: c.Links}
+	if c.Links != nil {
+		c.Links.addConn(conn)
+	}
+	return conn, nil
 }
 
 func writeMessage(w io.Writer, v any) error {

@@ -5,7 +5,8 @@
 //
 // Its invariant: a connection handed out for a peer protocol belongs to the
 // peer that RemoteServerID names, of this mesh and this incarnation; and no
-// number of API connections, idle or hostile, delays the handing out.
+// number of API connections, idle or hostile, delays the handing out. Only on
+// [Keys] the other end has proven no more than to have a key.
 package link
 
 import (
@@ -34,6 +35,14 @@ const (
 	Gossip Protocol = "skein-gossip/1"
 	// Images carries the content of container images: much data without haste.
 	Images Protocol = "skein-images/1"
+	// Program carries new versions of skein itself.
+	Program Protocol = "skein-program/1"
+	// Lease renews the lease of a machine's pods that must not run twice (api/fencing).
+	Lease Protocol = "skein-lease/1"
+	// Keys carries the mesh's own keys, also to a peer that has missed their
+	// replacement: it still has the old authorities, and maybe an old incarnation. So
+	// neither is checked, and Authorize and the protocol's server decide by the key alone.
+	Keys Protocol = "skein-keys/1"
 
 	prefix = "skein-"
 )
@@ -46,8 +55,11 @@ type Remote struct {
 	ServerID    member.ServerID
 	Name        member.Name
 	Fingerprint string // of the key, see peerid.Fingerprint
-	// Expired says that the certificate is outside its validity.
-	Expired bool
+	// Expired says that the certificate is outside its validity; on Keys also that no
+	// authority has signed it that this peer trusts.
+	Expired     bool
+	Certificate *x509.Certificate
+	Protocol    Protocol
 }
 
 // Mesh identifies what both ends must agree on.
@@ -73,6 +85,8 @@ type Credentials struct {
 	// valid certificate. An expired certificate is admitted only by an
 	// Authorize that knows its key.
 	Authorize func(r Remote) error
+	// Links, if set, has every link that is made with these credentials until it is closed.
+	Links *Links
 }
 
 func (c Credentials) checkFields() error {
@@ -101,6 +115,15 @@ var (
 type Conn struct {
 	*tls.Conn
 	remote Remote
+	links  *Links // may be nil
+}
+
+// Close implements net.Conn.
+func (c *Conn) Close() error {
+	if c.links != nil {
+		c.links.removeConn(c)
+	}
+	return c.Conn.Close()
 }
 
 // RemoteServerID is the server id in the other end's certificate.
@@ -112,18 +135,19 @@ func (c *Conn) Remote() Remote { return c.remote }
 // identifyPeer checks the presented chain against the roots, leaving expiry to
 // the caller: a peer that was off for a month is still the peer it was.
 func (c Credentials) identifyPeer(state tls.ConnectionState, now time.Time) (Remote, error) {
+	proto := Protocol(state.NegotiatedProtocol)
 	expired, err := peerid.Verify(state.PeerCertificates, c.Roots(), now)
-	if err != nil {
+	if err != nil && (proto != Keys || len(state.PeerCertificates) == 0) {
 		return Remote{}, err
 	}
 	leaf := state.PeerCertificates[0]
-	id, err := peerid.ServerID(leaf)
-	if err != nil {
-		return Remote{}, err
+	id, unnamed := peerid.ServerID(leaf)
+	if unnamed != nil {
+		return Remote{}, unnamed
 	}
 	return Remote{
 		ServerID: id, Name: member.Name(leaf.Subject.CommonName),
-		Fingerprint: peerid.Fingerprint(leaf), Expired: expired,
+		Fingerprint: peerid.Fingerprint(leaf), Expired: expired || err != nil, Certificate: leaf, Protocol: proto,
 	}, nil
 }
 

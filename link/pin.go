@@ -110,10 +110,8 @@ func verifyPin(s tls.ConnectionState, caHash string, now time.Time) error {
 	if !found {
 		return ErrPin
 	}
-	// The same authority signs for kubelets, with any DNS name that an
-	// administrator has approved.
-	if name := s.PeerCertificates[0].Subject.CommonName; name != peerid.APIServer {
-		return fmt.Errorf("%w: it is %q and no API server", ErrPin, name)
+	if err := VerifyAPIServer(s); err != nil {
+		return fmt.Errorf("%w: %w", ErrPin, err)
 	}
 	_, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{
 		Roots: roots, DNSName: "kubernetes", CurrentTime: now,
@@ -121,6 +119,16 @@ func verifyPin(s tls.ConnectionState, caHash string, now time.Time) error {
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrPin, err)
+	}
+	return nil
+}
+
+// VerifyAPIServer fails unless the server's certificate, which the serving authority has
+// signed, is an API server's. That authority signs for kubelets, too, with any DNS name that an
+// administrator has approved.
+func VerifyAPIServer(s tls.ConnectionState) error {
+	if name := s.PeerCertificates[0].Subject.CommonName; name != peerid.APIServer {
+		return fmt.Errorf("it is %q and no API server", name)
 	}
 	return nil
 }

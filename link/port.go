@@ -35,9 +35,9 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// maxImageBytesInFlight bounds what a connection for images has on its way, so that the
-// messages of raft and gossip do not queue for long behind it on a slow line.
-const maxImageBytesInFlight = 256 << 10
+// maxBulkBytesInFlight bounds what a connection for images or programs has on its way, so that
+// the messages of raft and gossip do not queue for long behind it on a slow line.
+const maxBulkBytesInFlight = 256 << 10
 
 const (
 	apiBacklog     = 1024
@@ -188,7 +188,7 @@ func (p *Port) routeConn(ctx context.Context, c net.Conn, leave func()) {
 		return
 	}
 	if tcp, ok := c.(*net.TCPConn); ok && slices.Contains(offered, string(Images)) {
-		_ = tcp.SetWriteBuffer(maxImageBytesInFlight) // else the others wait longer
+		_ = tcp.SetWriteBuffer(maxBulkBytesInFlight) // else the others wait longer
 	}
 	leave = p.inHandshake.Enter(c)
 	defer leave()

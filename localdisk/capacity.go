@@ -10,6 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
 )
 
 // capacityPeriod is the time between two measurements of the disk.
@@ -19,8 +21,14 @@ const capacityPeriod = 30 * time.Second
 // CSIStorageCapacity for each class of the driver, and deletes orphaned volumes,
 // until ctx ends.
 func (p *Provisioner) watchDisk(ctx context.Context) {
-	for {
+	for pruned := false; ; {
 		next := capacityPeriod
+		if !pruned {
+			err := deleteCapacities(ctx, p.kit.Client, p.node, p.hasClass)
+			if pruned = err == nil; !pruned {
+				p.kit.Log.DebugContext(ctx, "free space of former classes not withdrawn", "err", err)
+			}
+		}
 		if err := p.deleteOrphans(ctx); err != nil && ctx.Err() == nil {
 			p.kit.Log.DebugContext(ctx, "orphaned volumes not deleted", "err", err)
 		}
@@ -31,14 +39,15 @@ func (p *Provisioner) watchDisk(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-p.classAdded: // its pods need not wait for the next look
+		case <-p.classChanged: // its pods need not wait for the next look
+			pruned = false
 		case <-time.After(next):
 		}
 	}
 }
 
 func (p *Provisioner) writeCapacities(ctx context.Context) error {
-	free, err := p.driver.freeSpace()
+	free, err := p.driver.measureCapacity()
 	if err != nil {
 		return err
 	}
@@ -89,4 +98,45 @@ func (p *Provisioner) writeCapacity(ctx context.Context, class string, free int6
 		return fmt.Errorf("write free space: %w", err)
 	}
 	return nil
+}
+
+// Withdraw takes back what the driver of a node, which has ended for good, has told the cluster:
+// else pods would still be placed there for its disk.
+func Withdraw(ctx context.Context, client kubernetes.Interface, node string) error {
+	if err := deleteCapacities(ctx, client, node, func(string) bool { return false }); err != nil {
+		return err
+	}
+	driver := fmt.Appendf(nil, `{"spec":{"drivers":[{"$patch":"delete","name":%q}]}}`, DriverName)
+	if _, err := client.StorageV1().CSINodes().Patch(ctx, node, types.StrategicMergePatchType, driver, metav1.PatchOptions{}); err != nil && !apierrors.IsNotFound(err) {
+		return fmt.Errorf("withdraw the driver: %w", err)
+	}
+	label := fmt.Appendf(nil, `{"metadata":{"labels":{%q:null}}}`, TopologyKey)
+	if _, err := client.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, label, metav1.PatchOptions{}); err != nil && !apierrors.IsNotFound(err) {
+		return fmt.Errorf("withdraw the node's label: %w", err)
+	}
+	return nil
+}
+
+// deleteCapacities deletes what says how much space a node has, but for the classes to keep.
+func deleteCapacities(ctx context.Context, client kubernetes.Interface, node string, keep func(class string) bool) error {
+	capacities := client.StorageV1().CSIStorageCapacities(metav1.NamespaceSystem)
+	all, err := capacities.List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("list free space: %w", err)
+	}
+	for _, c := range all.Items {
+		if c.NodeTopology == nil || c.NodeTopology.MatchLabels[TopologyKey] != node || keep(c.StorageClassName) {
+			continue
+		}
+		if err := capacities.Delete(ctx, c.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+			return fmt.Errorf("withdraw free space: %w", err)
+		}
+	}
+	return nil
+}
+
+// hasClass reports whether the driver has a storage class of this name.
+func (p *Provisioner) hasClass(name string) bool {
+	c, err := p.classes.Get(name)
+	return err == nil && c.Provisioner == DriverName
 }

@@ -38,3 +38,32 @@ func TestFreeSpaceIsPublishedAgainForANewNode(t *testing.T) {
 		}
 	}
 }
+
+func TestADriverThatHasEndedLeavesNothingThatPodsArePlacedBy(t *testing.T) {
+	capacity := func(node string) *storagev1.CSIStorageCapacity {
+		return &storagev1.CSIStorageCapacity{
+			ObjectMeta:   metav1.ObjectMeta{Name: "local." + node, Namespace: metav1.NamespaceSystem},
+			NodeTopology: &metav1.LabelSelector{MatchLabels: map[string]string{TopologyKey: node}},
+		}
+	}
+	client := fake.NewClientset(capacity("a"), capacity("b"),
+		&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "a", Labels: map[string]string{TopologyKey: "a", "mine": "x"}}},
+		&storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "a"}, Spec: storagev1.CSINodeSpec{
+			Drivers: []storagev1.CSINodeDriver{{Name: DriverName, NodeID: "a"}, {Name: "other", NodeID: "a"}},
+		}})
+	if err := Withdraw(t.Context(), client, "a"); err != nil {
+		t.Fatal(err)
+	}
+	left, err := client.StorageV1().CSIStorageCapacities(metav1.NamespaceSystem).List(t.Context(), metav1.ListOptions{})
+	if err != nil || len(left.Items) != 1 || left.Items[0].Name != "local.b" {
+		t.Errorf("free space: %+v, %v; want that of b", left.Items, err)
+	}
+	node, err := client.CoreV1().Nodes().Get(t.Context(), "a", metav1.GetOptions{})
+	if err != nil || len(node.Labels) != 1 {
+		t.Errorf("labels %v, %v", node.Labels, err)
+	}
+	drivers, err := client.StorageV1().CSINodes().Get(t.Context(), "a", metav1.GetOptions{})
+	if err != nil || len(drivers.Spec.Drivers) != 1 || drivers.Spec.Drivers[0].Name != "other" {
+		t.Errorf("drivers %v, %v", drivers.Spec.Drivers, err)
+	}
+}

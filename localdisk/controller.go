@@ -12,17 +12,22 @@ import (
 )
 
 // ControllerGetCapabilities implements CSI.
-func (*Driver) ControllerGetCapabilities(context.Context, *csi.ControllerGetCapabilitiesRequest) (*csi.ControllerGetCapabilitiesResponse, error) {
-	r := &csi.ControllerGetCapabilitiesResponse{}
-	for _, c := range []csi.ControllerServiceCapability_RPC_Type{
+func (d *Driver) ControllerGetCapabilities(context.Context, *csi.ControllerGetCapabilitiesRequest) (*csi.ControllerGetCapabilitiesResponse, error) {
+	all := []csi.ControllerServiceCapability_RPC_Type{
 		csi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME,
 		csi.ControllerServiceCapability_RPC_GET_CAPACITY,
 		csi.ControllerServiceCapability_RPC_EXPAND_VOLUME,
-		csi.ControllerServiceCapability_RPC_CREATE_DELETE_SNAPSHOT,
-		csi.ControllerServiceCapability_RPC_LIST_SNAPSHOTS,
-		csi.ControllerServiceCapability_RPC_CLONE_VOLUME,
 		csi.ControllerServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER,
-	} {
+	}
+	if d.cfg.VolumeGroup == "" {
+		all = append(all,
+			csi.ControllerServiceCapability_RPC_CREATE_DELETE_SNAPSHOT,
+			csi.ControllerServiceCapability_RPC_LIST_SNAPSHOTS,
+			csi.ControllerServiceCapability_RPC_CLONE_VOLUME,
+		)
+	}
+	r := &csi.ControllerGetCapabilitiesResponse{}
+	for _, c := range all {
 		r.Capabilities = append(r.Capabilities, &csi.ControllerServiceCapability{Type: &csi.ControllerServiceCapability_Rpc{
 			Rpc: &csi.ControllerServiceCapability_RPC{Type: c},
 		}})
@@ -60,6 +65,11 @@ func (d *Driver) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequest)
 	if err := checkCapabilities(req.VolumeCapabilities); err != nil {
 		return nil, err
 	}
+	for _, c := range req.VolumeCapabilities {
+		if _, had := dropDiscard(c.GetMount().GetMountFlags()); had {
+			return nil, status.Error(codes.InvalidArgument, "mount option discard would give the volume's reserved space back to the disk: take it out of the StorageClass")
+		}
+	}
 	for name := range req.Parameters {
 		return nil, status.Errorf(codes.InvalidArgument, "parameter %q is not known", name)
 	}
@@ -71,7 +81,9 @@ func (d *Driver) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequest)
 	if err != nil {
 		return nil, err
 	}
-	d.prepare()
+	if err := d.prepareDir(); err != nil {
+		return nil, err
+	}
 	id := imageID(req.Name)
 	unlock, err := d.lockVolume(id)
 	if err != nil {
@@ -120,6 +132,9 @@ func (d *Driver) createVolume(ctx context.Context, id string, size int64, req *c
 		if err != nil {
 			return 0, err
 		}
+		if err := d.checkCopying(dir.pathOf(of)); err != nil {
+			return 0, err
+		}
 		least, _, err := dir.statImage(of)
 		if err != nil {
 			return 0, err
@@ -138,11 +153,10 @@ func (d *Driver) createVolume(ctx context.Context, id string, size int64, req *c
 			run = func(f func() error) error { return d.copyFrozen(ctx, of, f) }
 		}
 	}
-	return size, run(func() error {
-		return d.volumes.createImage(id, func(dir string, f *os.File) error {
-			if err := d.takeSpace(size, func() error { return reserveSpace(f, size) }); err != nil {
-				return err
-			}
+	raw := fileSystemOf(req.VolumeCapabilities) == ""
+	create := func(path string) (*os.File, error) { return d.createBacking(path, id, size, raw) }
+	err := run(func() error {
+		return d.volumes.createImage(id, create, func(dir string, f *os.File) error {
 			if cluster := d.cluster.Load(); cluster != nil {
 				if err := writeMark(dir, clusterFile, *cluster); err != nil {
 					return err
@@ -151,6 +165,38 @@ func (d *Driver) createVolume(ctx context.Context, id string, size int64, req *c
 			return fill(dir, f)
 		})
 	})
+	if err != nil {
+		return 0, err
+	}
+	size, _, err = d.volumes.statImage(id) // a volume group rounds up
+	return size, err
+}
+
+// createBacking makes the image of a volume at a path, with all of its place.
+func (d *Driver) createBacking(path, id string, size int64, raw bool) (*os.File, error) {
+	if group := volumeGroup(d.cfg.VolumeGroup); group != "" {
+		if err := d.takeSpace(size, group.measureFree, func() error { return group.createLogical(path, id, size) }); err != nil {
+			return nil, err
+		}
+		return openEmpty(path, raw)
+	}
+	f, err := createFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.takeSpace(size, d.measureFree, func() error { return reserveSpace(f, size) }); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// checkCopying refuses to copy from or to a volume group: LVM would copy every block, and
+// pods could not write meanwhile.
+func (d *Driver) checkCopying(source string) error {
+	if d.cfg.VolumeGroup != "" || isLogical(source) {
+		return status.Errorf(codes.InvalidArgument, "volumes of node %s are in an LVM volume group: it makes no snapshots and no copies of them", d.cfg.NodeID)
+	}
+	return nil
 }
 
 // findSource returns where the content of a new volume is to be taken from.
@@ -189,6 +235,9 @@ func (d *Driver) DeleteVolume(_ context.Context, req *csi.DeleteVolumeRequest) (
 
 // deleteVolume deletes a volume with its data; one that is not there is deleted.
 func (d *Driver) deleteVolume(id string) error {
+	if err := d.prepareDir(); err != nil {
+		return err
+	}
 	unlock, err := d.lockVolume(id)
 	if err != nil {
 		return err
@@ -197,14 +246,14 @@ func (d *Driver) deleteVolume(id string) error {
 	if _, _, err := d.volumes.statImage(id); errors.Is(err, errNoVolume) {
 		return nil
 	}
-	dev, err := findLoop(d.volumes.pathOf(id))
+	inUse, err := isInUse(d.volumes.pathOf(id))
 	if err != nil {
 		return internalError(err)
 	}
-	if dev.File != nil {
-		_ = dev.Close() // only looked at
+	if inUse {
 		return status.Errorf(codes.FailedPrecondition, "volume %s is in use on node %s", id, d.cfg.NodeID)
 	}
+	defer d.forgetCapacity()
 	return internalError(d.volumes.removeImage(id))
 }
 
@@ -228,6 +277,9 @@ func (d *Driver) ValidateVolumeCapabilities(_ context.Context, req *csi.Validate
 func (d *Driver) checkVolume(id string) error {
 	_, _, err := d.volumes.statImage(id)
 	if errors.Is(err, errNoVolume) {
+		if err := d.prepareDir(); err != nil {
+			return err
+		}
 		return status.Errorf(codes.NotFound, "node %s has no volume %s", d.cfg.NodeID, id)
 	}
 	return internalError(err)
@@ -238,7 +290,7 @@ func (d *Driver) GetCapacity(_ context.Context, req *csi.GetCapacityRequest) (*c
 	if req.AccessibleTopology != nil && !d.isOnThisNode(req.AccessibleTopology) || len(req.VolumeCapabilities) > 0 && checkCapabilities(req.VolumeCapabilities) != nil {
 		return &csi.GetCapacityResponse{}, nil //nolint:nilerr // there is no room for what cannot be made
 	}
-	free, err := d.freeSpace()
+	free, err := d.measureCapacity()
 	if err != nil {
 		return nil, internalError(err)
 	}
@@ -268,9 +320,19 @@ func (d *Driver) ControllerExpandVolume(_ context.Context, req *csi.ControllerEx
 		return nil, internalError(err)
 	}
 	if size > have {
-		if err := d.takeSpace(size-have, func() error { return d.volumes.growImage(req.VolumeId, size) }); err != nil {
+		grow := func() error { return d.volumes.growImage(req.VolumeId, size) }
+		if isLogical(d.volumes.pathOf(req.VolumeId)) {
+			err = grow() // its group says if it is full
+			d.forgetCapacity()
+		} else {
+			err = d.takeSpace(size-have, d.measureFree, grow)
+		}
+		if err == nil {
+			have, _, err = d.volumes.statImage(req.VolumeId)
+		}
+		if err != nil {
 			return nil, internalError(err)
 		}
 	}
-	return &csi.ControllerExpandVolumeResponse{CapacityBytes: max(size, have), NodeExpansionRequired: true}, nil
+	return &csi.ControllerExpandVolumeResponse{CapacityBytes: have, NodeExpansionRequired: true}, nil
 }

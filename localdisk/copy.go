@@ -79,11 +79,27 @@ func copyRange(ctx context.Context, to, from *os.File, at, end int64) error {
 
 // measureCopy returns how many bytes a copy of the image takes.
 func (d imageDir) measureCopy(id string) (sum int64, err error) {
-	f, err := os.Open(d.pathOf(id))
-	if err != nil {
-		return 0, fmt.Errorf("open volume: %w", err)
-	}
-	defer func() { _ = f.Close() }() // only looked at
-	err = eachWritten(f, func(at, end int64) error { sum += end - at; return nil })
+	err = d.eachPart(id, func(at, end int64) error { sum += end - at; return nil })
 	return sum, err
+}
+
+// reserveCopy gives an empty file the place on the disk that a copy of the image takes, where the
+// file system can do that.
+func (d imageDir) reserveCopy(id string, to *os.File) error {
+	return d.eachPart(id, func(at, end int64) error {
+		if err := unix.Fallocate(int(to.Fd()), 0, at, end-at); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
+			return fmt.Errorf("reserve space for the copy: %w", err)
+		}
+		return nil
+	})
+}
+
+// eachPart calls f for each part of the image that is no hole.
+func (d imageDir) eachPart(id string, f func(at, end int64) error) error {
+	image, err := os.Open(d.pathOf(id))
+	if err != nil {
+		return fmt.Errorf("open volume: %w", err)
+	}
+	defer func() { _ = image.Close() }() // only looked at
+	return eachWritten(image, f)
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+	"k8s.io/mount-utils"
 )
 
 // The requests that stop and resume all writes to a file system (linux/fs.h).
@@ -24,12 +25,12 @@ const frozenFile = "frozen"
 // after a power cut at worst. Pods that write wait. A raw device is only flushed.
 func (d *Driver) freezeVolume(id string) (thaw func() error, err error) {
 	thaw = func() error { return nil }
-	dev, err := findLoop(d.volumes.pathOf(id))
+	dev, err := findDevice(d.volumes.pathOf(id))
 	if err != nil || dev.File == nil {
 		return thaw, err
 	}
 	defer func() { _ = dev.Close() }() // it stays attached
-	at, err := d.findMount(dev)
+	at, err := findMount(dev)
 	if err != nil {
 		return thaw, err
 	}
@@ -42,41 +43,48 @@ func (d *Driver) freezeVolume(id string) (thaw func() error, err error) {
 	if err := writeMark(filepath.Join(d.cfg.Dir, id), frozenFile, ""); err != nil {
 		return thaw, err
 	}
-	thaw = func() error {
-		return errors.Join(controlWrites(at, ioctlThaw), os.Remove(filepath.Join(d.cfg.Dir, id, frozenFile)))
-	}
+	thaw = func() error { return d.volumes.thawImage(id) }
 	if err := controlWrites(at, ioctlFreeze); err != nil {
 		return func() error { return nil }, errors.Join(err, os.Remove(filepath.Join(d.cfg.Dir, id, frozenFile)))
 	}
 	return thaw, nil
 }
 
-// thawAll lets all file systems be written to that a driver before this one has frozen.
-func (d *Driver) thawAll() error {
-	all, err := d.volumes.listImages()
-	if err != nil {
-		return err
-	}
+// ThawAll lets all file systems be written to that a driver has left frozen in its directory.
+// Until then a process that writes to one cannot even be killed.
+func ThawAll(dir string) error {
+	d := imageDir(dir)
+	all, err := d.listImages()
 	for _, id := range all {
-		if !d.volumes.hasMark(id, frozenFile) {
-			continue
+		if d.hasMark(id, frozenFile) {
+			err = errors.Join(err, d.thawImage(id))
 		}
-		dev, e := findLoop(d.volumes.pathOf(id))
-		if e == nil && dev.File != nil {
-			var at string
-			if at, e = d.findMount(dev); at != "" {
-				e = controlWrites(at, ioctlThaw)
-			}
-			_ = dev.Close() // it stays attached
-		}
-		err = errors.Join(err, e, os.Remove(filepath.Join(d.cfg.Dir, id, frozenFile)))
 	}
 	return err
 }
 
+// thawImage lets the file system of an image be written to. After an error its mark stays.
+func (d imageDir) thawImage(id string) error {
+	dev, err := findDevice(d.pathOf(id))
+	if err == nil && dev.File != nil {
+		var at string
+		if at, err = findMount(dev); at != "" {
+			err = controlWrites(at, ioctlThaw)
+		}
+		_ = dev.Close() // it stays attached
+	}
+	if err == nil {
+		err = os.Remove(filepath.Join(string(d), id, frozenFile))
+	}
+	if err != nil {
+		return fmt.Errorf("thaw volume %s: %w", id, err)
+	}
+	return nil
+}
+
 // findMount returns a path at which the device is mounted, "" if it is not.
-func (d *Driver) findMount(dev loopDevice) (string, error) {
-	all, err := d.mounter.List()
+func findMount(dev blockDevice) (string, error) {
+	all, err := mount.ListProcMounts("/proc/mounts")
 	if err != nil {
 		return "", fmt.Errorf("list mounts: %w", err)
 	}

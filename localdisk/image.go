@@ -76,6 +76,9 @@ func (d imageDir) statImage(id string) (size, placed int64, err error) {
 		return 0, 0, errNoVolume
 	case err != nil:
 		return 0, 0, fmt.Errorf("read volume %s: %w", id, err)
+	case st.Mode&unix.S_IFMT == unix.S_IFLNK:
+		size, err = measureLogical(d.pathOf(id))
+		return size, size, err
 	}
 	if d.hasMark(id, sharedFile) {
 		return st.Size, 0, nil
@@ -98,19 +101,62 @@ func (d imageDir) listImages() ([]string, error) {
 	return out, nil
 }
 
-// createImage makes an image that is there whole or not at all. fill gets its directory and
-// its file, which is empty.
-func (d imageDir) createImage(id string, fill func(dir string, f *os.File) error) error {
+// CountVolumes returns how many volumes and snapshots are in a driver's directory. One that
+// cannot be read counts as having one: callers delete what has none.
+func CountVolumes(dir string) (n int) {
+	for _, d := range []imageDir{imageDir(filepath.Join(dir, snapshotsDir)), imageDir(dir)} {
+		all, err := d.listImages()
+		if err != nil {
+			return max(n, 1)
+		}
+		for _, id := range all {
+			if d.hasMark(id, imageFile) { // the directory may have more on it than volumes
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// DeleteAll deletes all volumes and snapshots of a driver that has ended, with their data.
+func DeleteAll(dir string) error {
+	var errs []error
+	for _, d := range []imageDir{imageDir(filepath.Join(dir, snapshotsDir)), imageDir(dir)} {
+		all, err := d.listImages()
+		errs = append(errs, err, d.sweepUnfinished())
+		for _, id := range all {
+			if d.hasMark(id, imageFile) {
+				errs = append(errs, d.removeImage(id))
+			}
+		}
+	}
+	_ = os.Remove(filepath.Join(dir, snapshotsDir)) // there may be none
+	return errors.Join(errs...)
+}
+
+// createFile makes an empty file for an image.
+func createFile(path string) (*os.File, error) {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("make volume: %w", err)
+	}
+	return f, nil
+}
+
+// createImage makes an image that is there whole or not at all: create makes it at a path,
+// fill gets its directory and the image. The directory for all images must be there.
+func (d imageDir) createImage(id string, create func(path string) (*os.File, error), fill func(dir string, f *os.File) error) error {
 	temp := filepath.Join(string(d), unfinished+id)
-	if err := errors.Join(os.RemoveAll(temp), os.MkdirAll(temp, 0o700)); err != nil {
+	if err := errors.Join(removeDir(temp), os.Mkdir(temp, 0o700)); err != nil {
 		return fmt.Errorf("make volume: %w", err)
 	}
-	f, err := os.OpenFile(filepath.Join(temp, imageFile), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
+	f, err := create(filepath.Join(temp, imageFile))
 	if err != nil {
-		return fmt.Errorf("make volume: %w", err)
+		_ = removeDir(temp) // else it is swept at the next start
+		return err
 	}
 	if err := fill(temp, f); err != nil {
-		_, _ = f.Close(), os.RemoveAll(temp) // else it is swept at the next start
+		_, _ = f.Close(), removeDir(temp) // likewise
 		return err
 	}
 	err = errors.Join(f.Sync(), f.Close(), atomicfile.SyncDir(temp))
@@ -123,8 +169,25 @@ func (d imageDir) createImage(id string, fill func(dir string, f *os.File) error
 	return nil
 }
 
+// removeDir deletes an image's directory and, before it, the image where that is elsewhere.
+func removeDir(dir string) error {
+	if image := filepath.Join(dir, imageFile); isLogical(image) {
+		if err := removeLogical(image); err != nil {
+			return err
+		}
+	}
+	return os.RemoveAll(dir) //nolint:wrapcheck // names the path itself
+}
+
 // growImage makes the image longer.
 func (d imageDir) growImage(id string, size int64) error {
+	switch {
+	case !isLogical(d.pathOf(id)):
+	case d.hasMark(id, formattedFile): // pods see files, and no blocks
+		return growLogical(d.pathOf(id), size)
+	default:
+		return growByZeros(d.pathOf(id), filepath.Join(string(d), unfinished+"more-"+id), size)
+	}
 	f, err := os.OpenFile(d.pathOf(id), os.O_WRONLY, 0)
 	if err != nil {
 		return fmt.Errorf("grow volume: %w", err)
@@ -138,13 +201,19 @@ func (d imageDir) growImage(id string, size int64) error {
 // removeImage deletes the image with its data.
 func (d imageDir) removeImage(id string) error {
 	temp := filepath.Join(string(d), unfinished+id)
-	if err := os.RemoveAll(temp); err != nil {
+	if err := removeDir(temp); err != nil {
 		return fmt.Errorf("remove volume: %w", err)
 	}
 	if err := os.Rename(filepath.Join(string(d), id), temp); err != nil {
 		return fmt.Errorf("remove volume: %w", err)
 	}
-	if err := errors.Join(os.RemoveAll(temp), atomicfile.SyncDir(string(d))); err != nil {
+	if err := removeDir(temp); err != nil {
+		if isLogical(filepath.Join(temp, imageFile)) { // something still uses it: it can be tried again
+			err = errors.Join(err, os.Rename(temp, filepath.Join(string(d), id)))
+		}
+		return fmt.Errorf("remove volume: %w", err)
+	}
+	if err := atomicfile.SyncDir(string(d)); err != nil {
 		return fmt.Errorf("remove volume: %w", err)
 	}
 	return nil
@@ -161,10 +230,10 @@ func (d imageDir) sweepUnfinished() error {
 	}
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), unfinished) {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(string(d), e.Name())))
+			err = errors.Join(err, removeDir(filepath.Join(string(d), e.Name())))
 		}
 	}
-	return err //nolint:wrapcheck // names the path itself
+	return err
 }
 
 // reserveSpace gives the file its size and all of its place on the disk: whatever else

@@ -41,8 +41,12 @@ const (
 type Config struct {
 	// NodeID is the node's name in the cluster.
 	NodeID string
-	// Dir holds a directory for each volume.
+	// Dir holds a directory for each volume. It must be there: while it is missing its
+	// disk may not be mounted.
 	Dir string
+	// VolumeGroup is the LVM volume group in which new volumes are made; without it they
+	// are files in Dir.
+	VolumeGroup string
 	// KubeletDir is the kubelet's root directory; the driver's socket and its
 	// registration are below it.
 	KubeletDir string
@@ -65,14 +69,15 @@ type Driver struct {
 	cfg                Config
 	mounter            *mount.SafeFormatAndMount
 	volumes, snapshots imageDir
-	// prepare puts in order what an earlier process has left, once, before anything new
-	// is made.
-	prepare func()
+	// tidy puts in order what an earlier process has left, once.
+	tidy func()
 	// cluster identifies the cluster that new volumes are for; nil while nobody has
 	// said.
 	cluster atomic.Pointer[string]
 
-	space sync.Mutex // held while free space is looked at and taken
+	space      sync.Mutex // held while free space is looked at and taken; guards the fields below
+	groupFree  int64      // of the volume group
+	groupAsked time.Time  // when LVM said so; zero: not since volumes have changed
 
 	mu   sync.Mutex // guards the fields below
 	busy map[string]bool
@@ -90,12 +95,22 @@ func New(cfg Config) (*Driver, error) {
 		cfg: cfg, volumes: imageDir(cfg.Dir), snapshots: imageDir(filepath.Join(cfg.Dir, snapshotsDir)), busy: map[string]bool{},
 		mounter: &mount.SafeFormatAndMount{Interface: mount.NewWithoutSystemd(""), Exec: exec.New()},
 	}
-	d.prepare = sync.OnceFunc(func() {
-		if err := errors.Join(os.MkdirAll(cfg.Dir, 0o700), d.thawAll(), d.volumes.sweepUnfinished(), d.snapshots.sweepUnfinished()); err != nil {
+	d.tidy = sync.OnceFunc(func() {
+		if err := errors.Join(ThawAll(cfg.Dir), d.volumes.sweepUnfinished(), d.snapshots.sweepUnfinished()); err != nil {
 			cfg.Log.Warn("what an earlier process left of volumes is not all in order", "err", err)
 		}
 	})
 	return d, nil
+}
+
+// prepareDir is called before anything is made or deleted. It returns an error while the
+// directory of the volumes is away: they must not be taken for deleted.
+func (d *Driver) prepareDir() error {
+	if _, err := os.Stat(d.cfg.Dir); err != nil {
+		return status.Errorf(codes.Unavailable, "the volumes of node %s are away (is their disk mounted?): %v", d.cfg.NodeID, err)
+	}
+	d.tidy()
+	return nil
 }
 
 // Socket is the path at which the driver answers.
@@ -111,7 +126,9 @@ func (d *Driver) registrationSocket() string {
 // Run serves the driver and registers it with the kubelet until ctx ends.
 // Volumes that are in use stay mounted.
 func (d *Driver) Run(ctx context.Context) error {
-	d.prepare()
+	if err := d.prepareDir(); err != nil {
+		d.cfg.Log.WarnContext(ctx, "there are no volumes for now", "err", err)
+	}
 	driver, registrar := grpc.NewServer(grpc.UnaryInterceptor(d.logFailures)), grpc.NewServer()
 	csi.RegisterIdentityServer(driver, d)
 	csi.RegisterControllerServer(driver, d)

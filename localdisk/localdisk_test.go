@@ -18,7 +18,7 @@ func TestMain(m *testing.M) { os.Exit(disk.RunApart(m)) }
 func startDriver(t *testing.T) (*localdisk.Driver, string) {
 	t.Helper()
 	dir := t.TempDir()
-	disk.Mount(t, dir)
+	disk.Mount(t, filepath.Join(dir, "volumes"))
 	d, err := localdisk.New(localdisk.Config{NodeID: "n1", Dir: filepath.Join(dir, "volumes"), KubeletDir: filepath.Join(dir, "k"), Version: "test"})
 	if err != nil {
 		t.Fatal(err)

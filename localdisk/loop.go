@@ -20,44 +20,41 @@ const attachTries = 16
 // the image's place, and a copy could not be mounted where its original was.
 const sectorSize = 512
 
-// loopDevice is an open loop device that shows a volume.
-type loopDevice struct{ *os.File }
-
 // attachLoop returns the loop device of the image, a new one if it has none.
 // One that is made here goes with its last user when autoclear is set: a mount
 // counts as a user.
-func attachLoop(image string, autoclear bool) (loopDevice, error) {
+func attachLoop(image string, autoclear bool) (blockDevice, error) {
 	if dev, err := findLoop(image); err != nil || dev.File != nil {
 		return dev, err
 	}
 	f, err := os.OpenFile(image, os.O_RDWR, 0)
 	if err != nil {
-		return loopDevice{}, fmt.Errorf("open volume: %w", err)
+		return blockDevice{}, fmt.Errorf("open volume: %w", err)
 	}
 	defer func() { _ = f.Close() }() // the device holds it from here
 	control, err := openLoopControl()
 	if err != nil {
-		return loopDevice{}, err
+		return blockDevice{}, err
 	}
 	defer func() { _ = control.Close() }() // only asked
 	for range attachTries {
 		n, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
 		if err != nil {
-			return loopDevice{}, fmt.Errorf("find a free loop device: %w", err)
+			return blockDevice{}, fmt.Errorf("find a free loop device: %w", err)
 		}
 		dev, err := openLoop(n)
 		if err != nil {
-			return loopDevice{}, err
+			return blockDevice{}, err
 		}
 		err = configureLoop(dev, f, autoclear)
 		if err == nil {
 			return dev, nil
 		}
 		if err := errors.Join(err, dev.Close()); !errors.Is(err, unix.EBUSY) {
-			return loopDevice{}, fmt.Errorf("attach volume to a loop device: %w", err)
+			return blockDevice{}, fmt.Errorf("attach volume to a loop device: %w", err)
 		}
 	}
-	return loopDevice{}, errors.New("attach volume: every free loop device was taken by another program")
+	return blockDevice{}, errors.New("attach volume: every free loop device was taken by another program")
 }
 
 // openLoopControl opens the device that hands out loop devices, and has the
@@ -77,24 +74,24 @@ func openLoopControl() (*os.File, error) {
 
 // openLoop opens a loop device, and makes its node where nothing does so for
 // us: in a container's /dev.
-func openLoop(n int) (loopDevice, error) {
+func openLoop(n int) (blockDevice, error) {
 	path := "/dev/loop" + strconv.Itoa(n)
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		const loopMajor = 7
 		if err := unix.Mknod(path, unix.S_IFBLK|0o660, int(unix.Mkdev(loopMajor, uint32(n)))); err != nil && !errors.Is(err, unix.EEXIST) { //nolint:gosec // a minor number
-			return loopDevice{}, fmt.Errorf("make %s: %w", path, err)
+			return blockDevice{}, fmt.Errorf("make %s: %w", path, err)
 		}
 	}
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
-		return loopDevice{}, fmt.Errorf("open loop device: %w", err)
+		return blockDevice{}, fmt.Errorf("open loop device: %w", err)
 	}
-	return loopDevice{f}, nil
+	return blockDevice{f}, nil
 }
 
 // configureLoop shows the file on the device. Direct I/O keeps its pages from
 // being cached twice; not every file system can do it, nor for every file.
-func configureLoop(dev loopDevice, file *os.File, autoclear bool) error {
+func configureLoop(dev blockDevice, file *os.File, autoclear bool) error {
 	flags := uint32(unix.LO_FLAGS_DIRECT_IO)
 	if autoclear {
 		flags |= unix.LO_FLAGS_AUTOCLEAR
@@ -112,14 +109,14 @@ func configureLoop(dev loopDevice, file *os.File, autoclear bool) error {
 
 // findLoop returns the loop device that shows the image, a zero one if there
 // is none.
-func findLoop(image string) (loopDevice, error) {
+func findLoop(image string) (blockDevice, error) {
 	var want unix.Stat_t
 	if err := unix.Stat(image, &want); err != nil {
-		return loopDevice{}, fmt.Errorf("read volume: %w", err)
+		return blockDevice{}, fmt.Errorf("read volume: %w", err)
 	}
 	attached, err := filepath.Glob("/sys/block/loop*/loop") // only there while something is attached
 	if err != nil {
-		return loopDevice{}, fmt.Errorf("list loop devices: %w", err)
+		return blockDevice{}, fmt.Errorf("list loop devices: %w", err)
 	}
 	for _, path := range attached {
 		// Only devices with a file of this name are opened: others may be forbidden
@@ -134,7 +131,7 @@ func findLoop(image string) (loopDevice, error) {
 		}
 		dev, err := openLoop(n)
 		if err != nil {
-			return loopDevice{}, err
+			return blockDevice{}, err
 		}
 		info, err := unix.IoctlLoopGetStatus64(int(dev.Fd()))
 		if err == nil && info.Inode == want.Ino && info.Device == want.Dev {
@@ -142,7 +139,7 @@ func findLoop(image string) (loopDevice, error) {
 		}
 		_ = dev.Close() // another's, or gone meanwhile
 	}
-	return loopDevice{}, nil
+	return blockDevice{}, nil
 }
 
 // detachLoop takes the image's loop device away, if it has one.
@@ -159,7 +156,7 @@ func detachLoop(image string) error {
 }
 
 // growLoop has the device take the file's new length.
-func growLoop(dev loopDevice) error {
+func growLoop(dev blockDevice) error {
 	if err := unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_SET_CAPACITY, 0); err != nil {
 		return fmt.Errorf("grow loop device: %w", err)
 	}
@@ -174,7 +171,7 @@ func DetachAll(dir string) error {
 		return fmt.Errorf("list volumes: %w", err)
 	}
 	for _, image := range images {
-		err = errors.Join(err, detachLoop(image))
+		err = errors.Join(err, detachDevice(image))
 	}
 	return err
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
+	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
@@ -59,12 +59,12 @@ func (d *Driver) NodeStageVolume(_ context.Context, req *csi.NodeStageVolumeRequ
 	if m := req.VolumeCapability.GetMount(); m != nil {
 		return &csi.NodeStageVolumeResponse{}, internalError(d.mountImage(req.VolumeId, req.StagingTargetPath, m))
 	}
-	dev, err := attachLoop(d.volumes.pathOf(req.VolumeId), false)
+	dev, err := attachDevice(d.volumes.pathOf(req.VolumeId), false)
 	if err != nil {
 		return nil, internalError(err)
 	}
 	// The file may have grown while the device was there.
-	return &csi.NodeStageVolumeResponse{}, internalError(errors.Join(growLoop(dev), dev.Close()))
+	return &csi.NodeStageVolumeResponse{}, internalError(errors.Join(growDevice(d.volumes.pathOf(req.VolumeId), dev), dev.Close()))
 }
 
 // mountImage mounts the file system of the volume at dir.
@@ -75,12 +75,16 @@ func (d *Driver) mountImage(id, dir string, m *csi.VolumeCapability_MountVolume)
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return fmt.Errorf("make staging path: %w", err)
 	}
-	dev, err := attachLoop(d.volumes.pathOf(id), true)
+	dev, err := attachDevice(d.volumes.pathOf(id), true)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = dev.Close() }() // the mount holds the device
-	kind, options := m.FsType, slices.Clone(m.MountFlags)
+	kind := m.FsType
+	options, discards := dropDiscard(m.MountFlags)
+	if discards {
+		d.cfg.Log.Warn("volume is mounted without the option discard, which would give its reserved space away", "volume", id)
+	}
 	if kind == "" {
 		kind = "ext4"
 	}
@@ -106,9 +110,25 @@ func (d *Driver) mountImage(id, dir string, m *csi.VolumeCapability_MountVolume)
 	return d.mounter.Mount(dev.Name(), dir, kind, options) //nolint:wrapcheck // as above
 }
 
+// dropDiscard returns the mount options without the one that has the file system tell the disk of
+// blocks that it no longer uses, and whether it was there. The disk would give their place to others,
+// and writing to a volume that has free space could fail.
+func dropDiscard(flags []string) (rest []string, had bool) {
+	for _, entry := range flags { // may have several, with commas
+		for option := range strings.SplitSeq(entry, ",") {
+			if option == "discard" {
+				had = true
+			} else {
+				rest = append(rest, option)
+			}
+		}
+	}
+	return rest, had
+}
+
 // formatAndMount mounts the device's file system, and makes it when the volume is
 // new.
-func (d *Driver) formatAndMount(id string, dev loopDevice, dir, kind string, options []string) error {
+func (d *Driver) formatAndMount(id string, dev blockDevice, dir, kind string, options []string) error {
 	fresh := !d.volumes.hasMark(id, formattedFile)
 	if !fresh {
 		// An unreadable disk and an empty one look the same to the tools.
@@ -127,12 +147,18 @@ func (d *Driver) formatAndMount(id string, dev loopDevice, dir, kind string, opt
 	if !fresh {
 		return nil
 	}
-	return writeMark(filepath.Join(d.cfg.Dir, id), formattedFile, "")
+	err := writeMark(filepath.Join(d.cfg.Dir, id), formattedFile, "")
+	if err != nil {
+		// A pod that wrote to it now could lose that: without the mark an unreadable file system
+		// is made anew.
+		return errors.Join(err, d.mounter.Unmount(dir))
+	}
+	return nil
 }
 
 // growUnmounted grows an ext4 file system that the kernel does not let us grow
 // while it is mounted: in many containers the right to that is missing.
-func (d *Driver) growUnmounted(dev loopDevice, dir string) error {
+func (d *Driver) growUnmounted(dev blockDevice, dir string) error {
 	if err := d.mounter.Unmount(dir); err != nil {
 		return err //nolint:wrapcheck // names the path
 	}
@@ -176,7 +202,7 @@ func (d *Driver) NodeUnstageVolume(_ context.Context, req *csi.NodeUnstageVolume
 	if _, _, err := d.volumes.statImage(req.VolumeId); errors.Is(err, errNoVolume) {
 		return &csi.NodeUnstageVolumeResponse{}, nil
 	}
-	return &csi.NodeUnstageVolumeResponse{}, internalError(detachLoop(d.volumes.pathOf(req.VolumeId)))
+	return &csi.NodeUnstageVolumeResponse{}, internalError(detachDevice(d.volumes.pathOf(req.VolumeId)))
 }
 
 // unmountIfMounted ends the mount at path, if there is one.
@@ -247,7 +273,7 @@ func (d *Driver) publishSource(req *csi.NodePublishVolumeRequest) (string, error
 	if req.VolumeCapability.GetBlock() == nil {
 		return req.StagingTargetPath, nil
 	}
-	dev, err := findLoop(d.volumes.pathOf(req.VolumeId))
+	dev, err := findDevice(d.volumes.pathOf(req.VolumeId))
 	if err != nil {
 		return "", err
 	}
@@ -314,7 +340,7 @@ func (d *Driver) NodeExpandVolume(_ context.Context, req *csi.NodeExpandVolumeRe
 	if err != nil {
 		return nil, internalError(err)
 	}
-	dev, err := findLoop(d.volumes.pathOf(req.VolumeId))
+	dev, err := findDevice(d.volumes.pathOf(req.VolumeId))
 	if err != nil {
 		return nil, internalError(err)
 	}
@@ -322,7 +348,7 @@ func (d *Driver) NodeExpandVolume(_ context.Context, req *csi.NodeExpandVolumeRe
 		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is not in use", req.VolumeId)
 	}
 	defer func() { _ = dev.Close() }() // it stays attached
-	if err := growLoop(dev); err != nil {
+	if err := growDevice(d.volumes.pathOf(req.VolumeId), dev); err != nil {
 		return nil, internalError(err)
 	}
 	if req.VolumeCapability.GetBlock() == nil {

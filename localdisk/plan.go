@@ -146,6 +146,15 @@ func newVolume(c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, v
 	}
 }
 
+// allowsNode reports whether volumes of the class may be on the node.
+func allowsNode(class *storagev1.StorageClass, n *corev1.Node) bool {
+	return len(class.AllowedTopologies) == 0 || slices.ContainsFunc(class.AllowedTopologies, func(t corev1.TopologySelectorTerm) bool {
+		return len(t.MatchLabelExpressions) > 0 && !slices.ContainsFunc(t.MatchLabelExpressions, func(e corev1.TopologySelectorLabelRequirement) bool {
+			return !slices.Contains(e.Values, n.Labels[e.Key])
+		})
+	})
+}
+
 // chooseNodeByHash returns the node with the highest hash for key among those that
 // have the driver, "" if none has.
 func chooseNodeByHash(key string, nodes []*corev1.Node) (best string) {

@@ -76,6 +76,15 @@ func (p *Provisioner) patchClaim(ctx context.Context, claim *corev1.PersistentVo
 // here, for announceGrowth.
 func (p *Provisioner) growVolume(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) error {
 	size := claim.Spec.Resources.Requests[corev1.ResourceStorage]
+	if !claim.Status.AllocatedResources.Storage().Equal(size) { // quotas count it, also if the user asks for less afterwards
+		err := p.patchClaim(ctx, claim, "status", map[string]any{
+			"metadata": map[string]any{"resourceVersion": claim.ResourceVersion},
+			"status":   map[string]any{"allocatedResources": corev1.ResourceList{corev1.ResourceStorage: size}},
+		})
+		if err != nil {
+			return err
+		}
+	}
 	got, err := p.driver.ControllerExpandVolume(ctx, &csi.ControllerExpandVolumeRequest{
 		VolumeId: pv.Spec.CSI.VolumeHandle, CapacityRange: &csi.CapacityRange{RequiredBytes: size.Value()},
 	})
@@ -101,7 +110,10 @@ func (p *Provisioner) announceGrowth(ctx context.Context, claim *corev1.Persiste
 		Type: corev1.PersistentVolumeClaimFileSystemResizePending, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now(),
 		Message: "Waiting for user to (re-)start a pod to finish file system resize of volume on node.",
 	})
-	return p.patchClaim(ctx, claim, "status", map[string]any{"status": map[string]any{"conditions": conditions}})
+	return p.patchClaim(ctx, claim, "status", map[string]any{
+		"metadata": map[string]any{"resourceVersion": claim.ResourceVersion}, // the kubelet may be done already
+		"status":   map[string]any{"conditions": conditions},
+	})
 }
 
 // deleteVolume deletes the volume with its data. It fails while a pod that is

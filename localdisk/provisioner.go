@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,8 +39,8 @@ type Provisioner struct {
 	watched []cache.SharedIndexInformer
 
 	queue workqueue.TypedRateLimitingInterface[objectKey]
-	// classAdded holds one value after a storage class came or changed.
-	classAdded chan struct{}
+	// classChanged holds one value after a storage class came, changed or went.
+	classChanged chan struct{}
 
 	// orphans has the volumes without an object that names them, and since when. Only
 	// watchDisk uses it.
@@ -70,7 +71,7 @@ func NewProvisioner(kit component.Kit, all snapshots.Interface, d *Driver) (*Pro
 	}
 	core, storage := kit.Informers.Core().V1(), kit.Informers.Storage().V1()
 	return &Provisioner{
-		kit: kit, snapshots: all, driver: d, node: d.cfg.NodeID, orphans: map[string]time.Time{}, classAdded: make(chan struct{}, 1),
+		kit: kit, snapshots: all, driver: d, node: d.cfg.NodeID, orphans: map[string]time.Time{}, classChanged: make(chan struct{}, 1),
 		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
 		nodes: core.Nodes().Lister(), classes: storage.StorageClasses().Lister(),
 		watched: []cache.SharedIndexInformer{
@@ -117,6 +118,12 @@ func (p *Provisioner) eventHandler() cache.ResourceEventHandler {
 		AddFunc:    p.enqueueObject,
 		UpdateFunc: func(_, obj any) { p.enqueueObject(obj) },
 		DeleteFunc: func(obj any) {
+			if missed, ok := obj.(cache.DeletedFinalStateUnknown); ok {
+				obj = missed.Obj
+			}
+			if class, ok := obj.(*storagev1.StorageClass); ok {
+				p.enqueueObject(class)
+			}
 			if n, ok := obj.(*corev1.Node); ok { // its volumes are somebody else's now
 				p.kit.Log.Debug("node has left, looking for its volumes", "node", n.Name)
 				for _, i := range p.watched[:2] { // claims and volumes
@@ -137,7 +144,7 @@ func (p *Provisioner) enqueueObject(obj any) {
 			return
 		}
 		select {
-		case p.classAdded <- struct{}{}:
+		case p.classChanged <- struct{}{}:
 		default:
 		}
 	case *corev1.PersistentVolumeClaim:
@@ -207,7 +214,11 @@ func (p *Provisioner) syncClaim(ctx context.Context, key objectKey) error {
 	}
 	node := claim.Annotations[selectedNode]
 	if node == "" && !waitsForPod(class) {
-		node = p.pickNode(string(claim.UID))
+		if node = p.pickNodeFor(class, string(claim.UID)); node == "" && p.pickNode(string(claim.UID)) == p.node {
+			err := errors.New("no node with local volumes is in its allowedTopologies")
+			p.tellOfFailure(claim, class, err)
+			return err
+		}
 	}
 	if _, err := p.nodes.Get(node); node != "" && apierrors.IsNotFound(err) && p.pickNode(string(claim.UID)) == p.node {
 		return p.releaseNode(ctx, claim) // it left before it made the volume
@@ -275,6 +286,15 @@ func (p *Provisioner) pickNode(key string) string {
 		return ""
 	}
 	return chooseNodeByHash(key, all)
+}
+
+// pickNodeFor returns the node that makes a volume of a class for which no pod chooses one.
+func (p *Provisioner) pickNodeFor(class *storagev1.StorageClass, key string) string {
+	all, err := p.nodes.List(labels.Everything())
+	if err != nil { // a lister over a store never fails
+		return ""
+	}
+	return chooseNodeByHash(key, slices.DeleteFunc(all, func(n *corev1.Node) bool { return !allowsNode(class, n) }))
 }
 
 func classOf(c *corev1.PersistentVolumeClaim) string {

@@ -43,6 +43,12 @@ func (d *Driver) CreateSnapshot(ctx context.Context, req *csi.CreateSnapshotRequ
 	for name := range req.Parameters {
 		return nil, status.Errorf(codes.InvalidArgument, "parameter %q is not known", name)
 	}
+	if err := d.prepareDir(); err != nil {
+		return nil, err
+	}
+	if err := d.checkCopying(d.volumes.pathOf(req.SourceVolumeId)); err != nil {
+		return nil, err
+	}
 	name := imageID(req.Name)
 	unlock, err := d.lockVolume(snapshotsDir + "/" + name)
 	if err != nil {
@@ -75,17 +81,31 @@ func (d *Driver) copySnapshot(ctx context.Context, name, volume string) error {
 		return err
 	}
 	return internalError(d.copyFrozen(ctx, volume, func() error {
-		size, err := d.volumes.measureCopy(volume)
-		if err != nil {
-			return err
+		if err := os.MkdirAll(string(d.snapshots), 0o700); err != nil {
+			return fmt.Errorf("make directory of snapshots: %w", err)
 		}
-		if err := d.takeSpace(size, func() error { return nil }); err != nil {
-			return err
-		}
-		return d.snapshots.createImage(name, func(dir string, f *os.File) error {
+		create := func(path string) (*os.File, error) { return d.createCopy(path, volume) }
+		return d.snapshots.createImage(name, create, func(dir string, f *os.File) error {
 			return errors.Join(d.volumes.copyInto(ctx, volume, dir, f), writeMark(dir, sourceFile, volume))
 		})
 	}))
+}
+
+// createCopy makes the file for a copy of the volume at a path, with the place that it takes: to
+// copy takes long, and meanwhile nobody else may count on it.
+func (d *Driver) createCopy(path, volume string) (*os.File, error) {
+	size, err := d.volumes.measureCopy(volume)
+	if err != nil {
+		return nil, err
+	}
+	f, err := createFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.takeSpace(size, d.measureFree, func() error { return d.volumes.reserveCopy(volume, f) }); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
 }
 
 // copyFrozen calls f, which copies the volume, while nothing writes to it.
@@ -127,6 +147,9 @@ func (d *Driver) describeSnapshot(name string) (*csi.Snapshot, error) {
 func (d *Driver) DeleteSnapshot(_ context.Context, req *csi.DeleteSnapshotRequest) (*csi.DeleteSnapshotResponse, error) {
 	if req.SnapshotId == "" {
 		return nil, status.Error(codes.InvalidArgument, "a snapshot id is required")
+	}
+	if err := d.prepareDir(); err != nil {
+		return nil, err
 	}
 	name := d.findSnapshot(req.SnapshotId)
 	if name == "" {

@@ -1,12 +1,17 @@
 package localdisk_test
 
 import (
+	"bytes"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"skein.dev/skein/localdisk"
 	"skein.dev/skein/tests/disk"
@@ -45,6 +50,43 @@ func create(t *testing.T, d *localdisk.Driver, name, fs string, bytes int64, fro
 		t.Fatal(err)
 	}
 	return got.Volume
+}
+
+// A volume without a mark that it has data would be formatted again if it could not be read.
+func TestNoVolumeIsUsedWithoutItsMark(t *testing.T) {
+	d, dir := startDriver(t)
+	v, volumes := create(t, d, "v", "ext4", 32<<20, nil), filepath.Join(dir, "volumes")
+	limitFiles := func(more uint64) {
+		t.Helper()
+		var now unix.Statfs_t
+		if err := unix.Statfs(volumes, &now); err != nil {
+			t.Fatal(err)
+		}
+		if err := unix.Mount("", volumes, "", unix.MS_REMOUNT, fmt.Sprintf("nr_inodes=%d", now.Files-now.Ffree+more)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	stage := func() error {
+		_, err := d.NodeStageVolume(t.Context(), &csi.NodeStageVolumeRequest{VolumeId: v.VolumeId, StagingTargetPath: filepath.Join(dir, "staging"), VolumeCapability: mountable("ext4")})
+		return err
+	}
+	limitFiles(0)
+	for range 2 { // the kubelet tries again
+		if err := stage(); err == nil {
+			t.Fatal("the volume is used without its mark")
+		}
+	}
+	limitFiles(10)
+	if err := stage(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(filepath.Join(volumes, v.VolumeId, "formatted")); err != nil {
+		t.Error(err)
+	}
+	_, err := d.NodeUnstageVolume(t.Context(), &csi.NodeUnstageVolumeRequest{VolumeId: v.VolumeId, StagingTargetPath: filepath.Join(dir, "staging")})
+	if err != nil {
+		t.Error(err)
+	}
 }
 
 func readFile(t *testing.T, dir string) string {
@@ -224,5 +266,48 @@ func TestAMachineWithoutTheProgramSaysWhatIsMissing(t *testing.T) {
 	want := "rpc error: code = ResourceExhausted desc = node n1 has no program mkfs.xfs: install it (package xfsprogs), or use another file system"
 	if err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
+	}
+}
+
+// Who takes snapshots of all volumes at once must not have the node evict pods.
+func TestSnapshotsAtTheSameTimeLeaveTheNodesReserveAlone(t *testing.T) {
+	const mib, volumes = 1 << 20, 3
+	dir := onDisk(t)
+	var keep int64
+	d, err := localdisk.New(localdisk.Config{NodeID: "n1", Dir: dir, KubeletDir: t.TempDir(), KeepFree: func(int64) int64 { return keep }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range volumes {
+		id := create(t, d, fmt.Sprint("v", i), "ext4", 64*mib, nil).VolumeId
+		if err := os.WriteFile(filepath.Join(dir, id, "disk.img"), bytes.Repeat([]byte("full"), 16*mib), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	free := func() int64 {
+		var fs unix.Statfs_t
+		if err := unix.Statfs(dir, &fs); err != nil {
+			t.Fatal(err)
+		}
+		return int64(fs.Bavail) * fs.Bsize
+	}
+	keep = free() - 100*mib // there is room for one of them
+	results := make(chan error, volumes)
+	for i := range volumes {
+		go func() {
+			_, err := d.CreateSnapshot(t.Context(), &csi.CreateSnapshotRequest{Name: fmt.Sprint("s", i), SourceVolumeId: fmt.Sprint("v", i)})
+			results <- err
+		}()
+	}
+	made := 0
+	for range volumes {
+		if err := <-results; err == nil {
+			made++
+		} else if status.Code(err) != codes.ResourceExhausted {
+			t.Error(err)
+		}
+	}
+	if left := free(); made != 1 || left < keep {
+		t.Errorf("%d snapshots were made, %d MiB are left, want 1 and at least %d MiB", made, left/mib, keep/mib)
 	}
 }

@@ -40,11 +40,10 @@ func (p *Provisioner) syncCopy(ctx context.Context, claim *corev1.PersistentVolu
 		}
 	}
 	if err != nil {
-		if asked != p.node {
-			return nil // that node tells
+		if asked == p.node {
+			p.tellOfFailure(claim, class, err)
 		}
-		p.tellOfFailure(claim, class, err)
-		return err
+		return err // every node tries again: it may turn out to have the source
 	}
 	if node != p.node {
 		return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
@@ -63,9 +64,38 @@ func (d *Driver) checkMaker(fs string) error {
 	return nil
 }
 
-// freeSpace returns how large a new volume may be: what is free on the disk, less a
+// groupPeriod is the time for which the free space of a volume group is remembered that was
+// not changed from here: to ask LVM has it read all disks.
+const groupPeriod = 10 * time.Minute
+
+// measureCapacity returns how large a new volume may be.
+func (d *Driver) measureCapacity() (int64, error) {
+	group := volumeGroup(d.cfg.VolumeGroup)
+	if group == "" {
+		return d.measureFree()
+	}
+	d.space.Lock()
+	defer d.space.Unlock()
+	if d.groupAsked.IsZero() || time.Since(d.groupAsked) > groupPeriod {
+		free, err := group.measureFree()
+		if err != nil {
+			return 0, err
+		}
+		d.groupFree, d.groupAsked = free, time.Now()
+	}
+	return d.groupFree, nil
+}
+
+// forgetCapacity is called when volumes have changed.
+func (d *Driver) forgetCapacity() {
+	d.space.Lock()
+	defer d.space.Unlock()
+	d.groupAsked = time.Time{}
+}
+
+// measureFree returns how large a new file may be: what is free on the disk, less a
 // reserve and less what volumes and snapshots were promised and have no place for yet.
-func (d *Driver) freeSpace() (int64, error) {
+func (d *Driver) measureFree() (int64, error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(d.cfg.Dir, &fs); err != nil {
 		return 0, fmt.Errorf("read free space of %s: %w", d.cfg.Dir, err)
@@ -77,6 +107,9 @@ func (d *Driver) freeSpace() (int64, error) {
 			return 0, err
 		}
 		for _, id := range all {
+			if isLogical(dir.pathOf(id)) {
+				continue // it takes nothing of this disk
+			}
 			size, placed, err := dir.statImage(id)
 			if errors.Is(err, errNoVolume) || dir == d.snapshots && !dir.hasMark(id, sharedFile) {
 				continue // a snapshot that shares nothing takes no more than it has
@@ -93,12 +126,13 @@ func (d *Driver) freeSpace() (int64, error) {
 	return max(int64(fs.Bavail)*fs.Bsize-promised, 0) / sizeUnit * sizeUnit, nil //nolint:gosec // likewise
 }
 
-// takeSpace calls take if the disk has room for so many bytes; two volumes never count
-// on the same space.
-func (d *Driver) takeSpace(size int64, take func() error) error {
+// takeSpace calls take if there is room for so many bytes where measure looks; two volumes
+// never count on the same space.
+func (d *Driver) takeSpace(size int64, measure func() (int64, error), take func() error) error {
 	d.space.Lock()
 	defer d.space.Unlock()
-	free, err := d.freeSpace()
+	d.groupAsked = time.Time{}
+	free, err := measure()
 	if err != nil {
 		return err
 	}

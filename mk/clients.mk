@@ -18,7 +18,7 @@ $(CLIENTS)/oldkubectl: tests/clients/oldkubectl/go.mod tests/clients/oldkubectl/
 	cd tests/clients/oldkubectl && $(GO) build -o $(abspath $@) .
 
 oracle: ## our rules for every kind beside upstream's own [ORACLE_CASES=n] [ORACLE_SEED=n] [ORACLE_ONLY=regex]
-	cd tests/conformance/strategies && $(GO) test -vet=off -count 1 -timeout 60m . -args \
+	cd tests/conformance/strategies && $(AS_BUILT) $(GO) test -vet=off -count 1 -timeout 60m . -args \
 		-oracle.cases $(ORACLE_CASES) -oracle.seed $(ORACLE_SEED) -oracle.only '$(ORACLE_ONLY)'
 
 fuzz: ## fuzz for FUZZTIME in all, shared among every target [FUZZTIME=10m] [FUZZPROCS=1] [KEEP=1 keeps the corpora]

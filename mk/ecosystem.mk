@@ -3,9 +3,14 @@
 # built once for each state of its module.
 
 ECOSYSTEM          := build/ecosystem
-ECOSYSTEM_PROGRAMS := $(addprefix $(ECOSYSTEM)/,kube-state-metrics cert-manager)
 ECOSYSTEM_MOD      := tests/ecosystem/go.mod tests/ecosystem/go.sum
-ECOSYSTEM_BUILD     = CGO_ENABLED=0 nice $(GO) build -trimpath -ldflags '-s -w' -o $(abspath $@)
+ECOSYSTEM_LDFLAGS   = -s -w
+ECOSYSTEM_BUILD     = CGO_ENABLED=0 nice $(GO) build -trimpath -ldflags '$(ECOSYSTEM_LDFLAGS)' -o $(abspath $@)
+# Programs built with the very libraries that their own modules name.
+ECOSYSTEM_INSTALL   = GOBIN=$(abspath $(ECOSYSTEM)) CGO_ENABLED=0 nice $(GO) install -trimpath -ldflags '$(ECOSYSTEM_LDFLAGS)'
+# What CSI drivers bring along, and cert-manager's driver, whose package is called cmd.
+CSI_PROGRAMS       := $(addprefix $(ECOSYSTEM)/,cmd csi-attacher csi-node-driver-registrar csi-provisioner csi-resizer csi-snapshotter livenessprobe snapshot-controller)
+ECOSYSTEM_PROGRAMS := $(addprefix $(ECOSYSTEM)/,kube-state-metrics cert-manager csidriver metrics-server prometheus) $(CSI_PROGRAMS)
 ONLY               ?= .
 
 .PHONY: ecosystem
@@ -18,6 +23,18 @@ $(ECOSYSTEM)/kube-state-metrics: $(ECOSYSTEM_MOD)
 	cd tests/ecosystem && $(ECOSYSTEM_BUILD) k8s.io/kube-state-metrics/v2
 $(ECOSYSTEM)/cert-manager: $(ECOSYSTEM_MOD) $(wildcard tests/ecosystem/cert-manager/*)
 	cd tests/ecosystem && $(ECOSYSTEM_BUILD) github.com/cert-manager/cert-manager/skein
+$(ECOSYSTEM)/metrics-server: mk/ecosystem.mk
+	$(ECOSYSTEM_INSTALL) sigs.k8s.io/metrics-server/cmd/metrics-server@v0.8.1
+# Of the systems in which Prometheus finds its targets only Kubernetes: the others have
+# libraries that take longer to build than all else.
+$(ECOSYSTEM)/prometheus: $(wildcard tests/ecosystem/prometheus/*)
+	cd tests/ecosystem/prometheus && $(ECOSYSTEM_BUILD) -tags remove_all_sd,enable_kubernetes_sd github.com/prometheus/prometheus/cmd/prometheus
+# A CSI driver that does not tell its version is refused.
+$(CSI_PROGRAMS): ECOSYSTEM_LDFLAGS += -X github.com/cert-manager/csi-driver/internal/version.AppVersion=v0.16.1
+$(CSI_PROGRAMS) &: tests/ecosystem/csi/go.mod tests/ecosystem/csi/go.sum
+	cd tests/ecosystem/csi && $(ECOSYSTEM_INSTALL) tool
+$(ECOSYSTEM)/csidriver: $(CONFORMANCE_MOD) $(wildcard tests/conformance/csidriver/*.go)
+	cd tests/conformance && $(ECOSYSTEM_BUILD) ./csidriver
 
 $(ECOSYSTEM)/images.tar: tests/ecosystem/images.yaml $(wildcard tests/conformance/images/*.go) $(ECOSYSTEM_PROGRAMS)
 	cd tests/conformance && $(GO) run ./images -list $(abspath $<) -programs $(abspath $(ECOSYSTEM)) \

@@ -176,7 +176,7 @@ func (k *kernel) dropTables() error {
 		return fmt.Errorf("list nftables tables: %w", err)
 	}
 	for _, t := range tables {
-		if t.Name == masqueradeTable || t.Name == overlayTable {
+		if slices.Contains([]string{masqueradeTable, overlayTable, senderTable}, t.Name) {
 			c.DelTable(t)
 		}
 	}

@@ -177,6 +177,7 @@ func (n *Network) Reconcile(ctx context.Context) error {
 		k.syncLocalLink(n.cfg.Local, mayDelete),
 		k.syncMasquerade(p.podCIDRs, mayDelete),
 		k.syncOverlayFilter(p, n.cfg.Peers.Peers(), mayDelete),
+		k.syncSenderFilter(p, mayDelete),
 		k.restorePodRoutes(),
 		k.setConntrackTimeouts(),
 	}

@@ -76,25 +76,13 @@ func (p *peer) onLink(t *testing.T, fabric *nstest.NS, bridge, ip string) {
 	t.Helper()
 	port := "to-" + string(p.Name)
 	p.Join(t, "eth0", ip, fabric, port, "")
-	fabric.Do(t, func() error {
-		l, err := netlink.LinkByName(port)
-		if err != nil {
-			return err
-		}
-		br, err := netlink.LinkByName(bridge)
-		if err != nil {
-			return err
-		}
-		return netlink.LinkSetMaster(l, br)
-	})
+	fabric.Plug(t, port, bridge)
 	p.Addresses = []netip.Addr{prefix(ip).Addr()}
 }
 
 func bridge(t *testing.T, fabric *nstest.NS, name, ip string) {
 	t.Helper()
-	fabric.Do(t, func() error {
-		return netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name}})
-	})
+	fabric.Bridge(t, name)
 	fabric.Address(t, name, ip)
 }
 

@@ -138,3 +138,15 @@ func front(at string) lb.Front {
 	a := netip.MustParseAddrPort(at)
 	return lb.Front{Addr: a.Addr(), Protocol: lb.TCP, Port: a.Port()}
 }
+
+func TestAMachinesOwnProgramsKeepTheirPorts(t *testing.T) {
+	git := external("git", "10.96.0.2", "192.0.2.7", 2020)
+	git.Spec.Ports = append(git.Spec.Ports, corev1.ServicePort{Name: "ssh", Port: 22}) // as the SSH server of the tests' machine
+	p := start(t, &lbtest.Kernel{}, true)
+	p.view.Set(member.Peer{Name: "p1", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.7")}})
+	if _, err := p.client.CoreV1().Services("ns").Create(t.Context(), git, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	p.becomes(t, "ns/git:ssh", "ns/git", "ns/git")
+	p.told(t, "192.0.2.7:22 is a port on which a program of the machine itself listens")
+}

@@ -38,19 +38,24 @@ type syncLoop struct {
 	retryDelay      time.Duration
 	health          *healthChecks
 	reports         refusalReports
+	ports           listeners
 }
 
 func newSyncLoop(p *Proxy) *syncLoop {
-	return &syncLoop{Proxy: p, fullSync: true, retryDelay: minRetry, health: newHealthChecks(p.cfg, p.log, p.monitor.isHealthy), reports: newRefusalReports()}
+	return &syncLoop{
+		Proxy: p, fullSync: true, retryDelay: minRetry, health: newHealthChecks(p.cfg, p.log, p.monitor.isHealthy), reports: newRefusalReports(),
+		ports: listeners{heard: map[lb.Port]time.Time{}, named: map[string]bool{}},
+	}
 }
 
 // syncOnce syncs what has changed and returns when to be called again without an
 // event; 0: never.
 func (l *syncLoop) syncOnce(ctx context.Context) time.Duration {
 	if place := l.readPeerState(); !samePeerState(place, l.peerState) {
-		l.peerState = place
+		place.Reserved.Listening, l.peerState = l.peerState.Reserved.Listening, place
 		l.markAllDirty()
 	}
+	l.compareListeners()
 	if verified := l.cfg.Kit.ReplicaVerified == nil || l.cfg.Kit.ReplicaVerified(); verified && !l.replicaVerified {
 		l.replicaVerified, l.fullSync = true, true
 	}
@@ -66,6 +71,10 @@ func (l *syncLoop) syncOnce(ctx context.Context) time.Duration {
 	if err != nil {
 		l.log.WarnContext(ctx, "syncing services failed", "err", err, "retryAfter", l.retryDelay)
 		l.fullSync = true
+		select {
+		case <-l.dirty.Wake(): // by what this sync has marked itself
+		default:
+		}
 	}
 	if err != nil || len(l.refused) > 0 {
 		wait := l.retryDelay
@@ -75,6 +84,9 @@ func (l *syncLoop) syncOnce(ctx context.Context) time.Duration {
 	l.retryDelay = minRetry
 	if !l.replicaVerified {
 		return unverifiedPoll
+	}
+	if len(l.ports.named) > 0 {
+		return listenersPoll
 	}
 	return 0
 }
@@ -232,12 +244,18 @@ func (l *syncLoop) diffFronts(touched map[lb.Front]bool) lb.Change {
 func (l *syncLoop) renderService(ctx context.Context, key string) ([]render.Claim, []render.Refusal, error) {
 	if key == hostPortsKey {
 		ports, _ := l.hostPorts()
-		want, refused := render.HostPorts(ports, l.peerState, &l.claims)
+		at := l.peerState
+		if delete(l.ports.named, key); len(ports) > 0 {
+			l.ports.named[key] = true
+			at.Reserved.Listening = l.readListeners(time.Now())
+		}
+		want, refused := render.HostPorts(ports, at, &l.claims)
 		return want, refused, nil
 	}
 	namespace, name, _ := strings.Cut(key, "/")
 	svc, err := l.services.Services(namespace).Get(name)
 	if apierrors.IsNotFound(err) {
+		delete(l.ports.named, key)
 		l.health.updateHealthCheck(ctx, key, render.Health{}, false)
 		return nil, nil, nil
 	}
@@ -248,9 +266,14 @@ func (l *syncLoop) renderService(ctx context.Context, key string) ([]render.Clai
 	if err != nil {
 		return nil, nil, err
 	}
-	check, has := render.HealthOf(svc, eps, l.peerState)
+	at := l.peerState
+	if delete(l.ports.named, key); namesAddresses(svc) {
+		l.ports.named[key] = true
+		at.Reserved.Listening = l.readListeners(time.Now())
+	}
+	check, has := render.HealthOf(svc, eps, at)
 	l.health.updateHealthCheck(ctx, key, check, has)
-	want, refused := render.Service(svc, eps, l.peerState)
+	want, refused := render.Service(svc, eps, at)
 	return want, refused, nil
 }
 

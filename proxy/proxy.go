@@ -62,6 +62,8 @@ type Config struct {
 	// Reserved are the mesh's own addresses and ports, which no front of users
 	// may take. Machines is filled from View.
 	Reserved render.Reserved
+	// Listeners returns the ports on which programs of this machine listen for others.
+	Listeners func() map[lb.Port]bool
 	// Listen opens the ports of services' health checks and the proxy's own, by
 	// default on all addresses of the machine.
 	Listen func(ctx context.Context, port uint16) (net.Listener, error)
@@ -94,6 +96,9 @@ type Proxy struct {
 func New(c Config) (*Proxy, error) {
 	if c.Kit.Informers == nil || c.Backend == nil {
 		return nil, errors.New("proxy: Kit.Informers and Backend are needed")
+	}
+	if c.Listeners == nil {
+		c.Listeners = ListListeners
 	}
 	if c.Listen == nil {
 		c.Listen = func(ctx context.Context, port uint16) (net.Listener, error) {
@@ -193,7 +198,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 	var watch sync.WaitGroup
 	defer watch.Wait()
 	defer cancel()
-	watch.Go(func() { p.watchKernel(ctx, lost) })
+	watch.Go(func() { component.WatchLoss(ctx, p.log, p.cfg.Backend.Watch, lost) })
 	watch.Go(func() {
 		p.serveHTTP(ctx, func(ctx context.Context) (net.Listener, error) { return p.cfg.Listen(ctx, HealthPort) }, p.monitor.healthHandler())
 	})
@@ -225,19 +230,6 @@ func (p *Proxy) Run(ctx context.Context) error {
 			l.fullSync = true
 		case <-timer.C:
 		}
-	}
-}
-
-// watchKernel signals lost when the services were removed from the kernel.
-func (p *Proxy) watchKernel(ctx context.Context, lost chan<- struct{}) {
-	err := p.cfg.Backend.Watch(ctx, func() {
-		select {
-		case lost <- struct{}{}:
-		default:
-		}
-	})
-	if err != nil && ctx.Err() == nil {
-		p.log.WarnContext(ctx, "watching the services in the kernel failed", "err", err)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -60,6 +61,7 @@ func startWith(t *testing.T, kernel *lbtest.Kernel, replicaVerified bool, ports 
 			Ranges: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("10.244.0.0/16")},
 			Ports:  []lb.Port{{Protocol: lb.TCP, Number: 6443}}, FirstNodePort: 30000, LastNodePort: 32767,
 		},
+		Listeners: func() map[lb.Port]bool { return map[lb.Port]bool{{Protocol: lb.TCP, Number: 22}: true} },
 		Listen: func(_ context.Context, port uint16) (net.Listener, error) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			if err == nil {
@@ -338,4 +340,43 @@ func TestTheProxySaysHowItDoes(t *testing.T) {
 	}
 	says(proxy.HealthPort, "/healthz", http.StatusServiceUnavailable, `"nodeEligible":false`)
 	says(proxy.HealthPort, "/livez", http.StatusOK, "lastUpdated")
+}
+
+// failingKernel fails and counts.
+type failingKernel struct {
+	lbtest.Backend
+	tries int
+}
+
+func (k *failingKernel) Apply(context.Context, lb.Change) error {
+	k.tries++
+	return errors.New("no memory")
+}
+
+func TestAKernelThatFailsIsAskedMoreAndMoreSeldom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		kernel := &failingKernel{Backend: new(lbtest.Kernel).Open(t)}
+		factory := informers.NewSharedInformerFactory(fake.NewClientset(service("web", "10.96.0.7")), 0)
+		none := func(context.Context) (net.Listener, error) { return nil, errors.New("no ports here") }
+		x, err := proxy.New(proxy.Config{
+			Kit: component.Kit{Peer: "p1", Informers: factory}, Backend: kernel, Metrics: none,
+			Listen: func(ctx context.Context, _ uint16) (net.Listener, error) { return none(ctx) },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error, 1)
+		go func() { done <- x.Run(ctx) }()
+		factory.Start(ctx.Done())
+		time.Sleep(time.Hour)
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+		factory.Shutdown()
+		if kernel.tries < 10 || kernel.tries > 1000 {
+			t.Errorf("asked %d times in an hour", kernel.tries)
+		}
+	})
 }

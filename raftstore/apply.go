@@ -12,6 +12,7 @@ import (
 // raftFSM is the machine as raft drives it: it applies an entry, then wakes
 // everything that waits for it. It implements [raft.BatchingFSM].
 type raftFSM struct {
+	disk         *disk
 	machine      *fsm.Machine
 	proposer     *proposer
 	applied      *appliedWaiters
@@ -68,6 +69,7 @@ func (r *raftFSM) Restore(in io.ReadCloser) error {
 	if err := r.machine.Restore(in); err != nil {
 		return fmt.Errorf("restore snapshot: %w", err)
 	}
+	r.disk.recordWrite(nil) // the disk has taken the snapshot, and no entry may follow it
 	if after := r.machine.State(); after != before {
 		r.meshTime.advanceTo(after.Clock)
 		r.proposer.failSent()

@@ -21,10 +21,11 @@ import (
 // goroutine of its own that would have to be woken: enqueue starts an entry, and
 // the end of an entry starts the next one.
 type committer struct {
-	raft    *raft.Raft
-	state   func() *fsm.State
-	clock   *meshClock
-	running sync.WaitGroup // of entries on their way
+	raftEnded chan struct{} // closed once raft has shut down
+	raft      *raft.Raft
+	state     func() *fsm.State
+	clock     *meshClock
+	running   sync.WaitGroup // of entries on their way
 
 	mu          sync.Mutex // guards the fields below
 	queue       []submission
@@ -131,7 +132,7 @@ func (c *committer) startEntries() {
 		go func() { // raft takes the entry when its disk is done with the last one
 			defer c.running.Done()
 			f := c.raft.Apply(entry, 5*time.Second)
-			err := f.Error()
+			err := c.waitForEntry(f)
 			if err == nil {
 				if a, ok := f.Response().(fsm.Applied); ok {
 					err = a.Err
@@ -146,6 +147,24 @@ func (c *committer) startEntries() {
 			c.mu.Unlock()
 			c.startEntries()
 		}()
+	}
+}
+
+// waitForEntry returns what became of an entry. Raft never answers for one that it was given
+// while it shut down.
+func (c *committer) waitForEntry(f raft.ApplyFuture) error {
+	result := make(chan error, 1)
+	go func() { result <- f.Error() }()
+	select {
+	case err := <-result:
+		return err
+	case <-c.raftEnded:
+	}
+	select {
+	case err := <-result:
+		return err
+	default:
+		return raft.ErrRaftShutdown
 	}
 }
 

@@ -6,6 +6,9 @@ import (
 	"errors"
 	"strconv"
 	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft"
 
 	"skein.dev/skein/api/member"
 )
@@ -14,6 +17,10 @@ import (
 type Condition struct {
 	// Full says that its last write to the log found no space.
 	Full bool `json:"full,omitempty"`
+	// DiskError says why its last write to the log failed otherwise.
+	DiskError string `json:"diskError,omitempty"`
+	// Clock is the time on its machine.
+	Clock time.Time `json:"clock,omitzero"`
 	// Free and Size are bytes of the file system with its data; 0: unknown.
 	Free uint64 `json:"free,omitempty"`
 	Size uint64 `json:"size,omitempty"`
@@ -23,8 +30,12 @@ type Condition struct {
 	Frozen string `json:"frozen,omitempty"`
 	// LogEnd is how far its log reaches.
 	LogEnd member.LogEnd `json:"logEnd"`
+	// Leaderless is for how long it has heard nothing from a leader; 0 if it leads.
+	Leaderless time.Duration `json:"leaderless,omitempty"`
 	// Diverged are the peers whose data differ from its own, if it leads.
 	Diverged []member.ServerID `json:"diverged,omitempty"`
+	// Votes says for each server whether it votes and why, if this one leads.
+	Votes map[member.ServerID]string `json:"votes,omitempty"`
 }
 
 // ConditionOf asks a peer, perhaps this one, for the condition of its store. It needs
@@ -40,11 +51,59 @@ func (s *Store) ConditionOf(ctx context.Context, id member.ServerID) (c Conditio
 	return c, err == nil && json.Unmarshal(b, &c) == nil
 }
 
+// CheckDisk returns the error of this peer's last write to its log, nil if that succeeded.
+func (s *Store) CheckDisk() error { return s.disk.lastError() }
+
+// FailingDisks says of each peer whether it fails to write its log, as far as that is known. It
+// returns nothing unless this peer leads. Peers that do not report are asked: one that cannot
+// write down a new term knows no leader to report to.
+func (s *Store) FailingDisks(ctx context.Context) map[member.Name]bool {
+	t := s.term.Load()
+	if t == nil {
+		return nil
+	}
+	var living, unheard []member.ServerID
+	for _, m := range s.members.listMembers() {
+		if !m.Dead {
+			living = append(living, m.ServerID)
+		}
+	}
+	for id, silent := range s.reports.Silent(living, s.cfg.ServerID, t.start, time.Now(), s.cfg.Timing.RoleTimeout) {
+		if silent {
+			unheard = append(unheard, id)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.ReportInterval)
+	defer cancel()
+	failing := s.reports.Full()
+	for id, c := range s.quorum.askAll(ctx, unheard) {
+		failing[id] = c.cannotWrite()
+	}
+	out := map[member.Name]bool{}
+	for id, fails := range failing {
+		if name, ok := s.members.nameOf(id); ok {
+			out[name] = fails
+		}
+	}
+	return out
+}
+
+func (c Condition) cannotWrite() bool { return c.Full || c.DiskError != "" }
+
 func (s *Store) localCondition() Condition {
 	st := s.Status()
-	c := Condition{Full: s.disk.noSpace.Load(), Frozen: st.Frozen, Diverged: st.Diverged, Dir: s.cfg.Dir}
+	c := Condition{Full: s.disk.isFull(), Frozen: st.Frozen, Diverged: st.Diverged, Dir: s.cfg.Dir, Clock: time.Now()}
+	if err := s.disk.lastError(); err != nil && !isNoSpace(err) {
+		c.DiskError = err.Error()
+	}
+	if s.raft.State() != raft.Leader {
+		c.Leaderless = time.Since(s.raft.LastContact())
+	}
 	c.LogEnd.Index = s.raft.LastIndex()
 	c.LogEnd.Term, _ = strconv.ParseUint(s.raft.Stats()["last_log_term"], 10, 64) // raft tells it in no other way
+	if t := s.term.Load(); t != nil {
+		c.Votes = s.assessVoters(t).Explain()
+	}
 	var fs syscall.Statfs_t
 	if s.cfg.Dir != "" && syscall.Statfs(s.cfg.Dir, &fs) == nil {
 		c.Free, c.Size = fs.Bavail*uint64(fs.Bsize), fs.Blocks*uint64(fs.Bsize)

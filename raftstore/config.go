@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"time"
@@ -44,12 +43,12 @@ type Storage struct {
 // Timing sets raft's timeouts and those of the leader's duties. The defaults
 // replace a dead leader within three seconds on a loaded machine of two cores.
 type Timing struct {
-	Heartbeat         time.Duration // 0: one second without a heartbeat starts an election
+	Heartbeat         time.Duration // 0: one second without a heartbeat has another leader elected
 	Election          time.Duration // 0: one second
 	Lease             time.Duration // 0: 700ms without a majority end a leadership
 	ReportInterval    time.Duration // 0: 500ms between a peer's reports to the leader
 	RoleTimeout       time.Duration // 0: 3s without a report cost a holder its role
-	VoterTimeout      time.Duration // 0: 60s without a report make a voter count as dead
+	VoterTimeout      time.Duration // 0: 50s without a report make a voter count as dead
 	GracePeriod       time.Duration // 0: 10s for a new holder, or under a new leader, to begin reporting
 	LeaderlessTimeout time.Duration // 0: 5s without a leader fail what waits
 }
@@ -72,8 +71,6 @@ type Config struct {
 	// Declines are the roles that this peer never holds. The leader uses this
 	// list of its own until SetMembers replaces it.
 	Declines []role.Name
-	// Voters is the most voters a leader aims at, 1, 3 or 5; 0: 3.
-	Voters int
 	// Raft connects peers for raft's messages, PeerRPC for all others.
 	Raft, PeerRPC Network
 	// Log is nil to discard.
@@ -97,9 +94,6 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Dir == "" && (c.Storage == nil || c.ServerID == "") {
 		return c, errors.New("raftstore: config: no data directory")
 	}
-	if c.Voters = cmp.Or(c.Voters, 3); c.Voters != 1 && c.Voters != 3 && c.Voters != 5 {
-		return c, fmt.Errorf("raftstore: config: %d voters, want 1, 3 or 5", c.Voters)
-	}
 	if (c.Raft.Listener == nil) != (c.PeerRPC.Listener == nil) {
 		return c, errors.New("raftstore: config: Raft and PeerRPC need a network both or neither")
 	}
@@ -110,13 +104,14 @@ func (c Config) withDefaults() (Config, error) {
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 64<<20)
 	c.Queue = cmp.Or(c.Queue, 4096)
 	c.Limits.Age = cmp.Or(c.Limits.Age, 5*time.Minute)
+	c.Limits.FeatureLevel = cmp.Or(c.Limits.FeatureLevel, fsm.MaxLevel)
 	t := &c.Timing
 	t.Heartbeat = cmp.Or(t.Heartbeat, time.Second)
 	t.Election = cmp.Or(t.Election, time.Second)
 	t.Lease = cmp.Or(t.Lease, 700*time.Millisecond)
 	t.ReportInterval = cmp.Or(t.ReportInterval, 500*time.Millisecond)
 	t.RoleTimeout = cmp.Or(t.RoleTimeout, 3*time.Second)
-	t.VoterTimeout = cmp.Or(t.VoterTimeout, time.Minute)
+	t.VoterTimeout = cmp.Or(t.VoterTimeout, 50*time.Second)
 	t.GracePeriod = cmp.Or(t.GracePeriod, 10*time.Second)
 	t.LeaderlessTimeout = cmp.Or(t.LeaderlessTimeout, 5*time.Second)
 	return c, nil
@@ -125,7 +120,10 @@ func (c Config) withDefaults() (Config, error) {
 func (c Config) raftConfig() *raft.Config {
 	r := raft.DefaultConfig()
 	r.LocalID = raft.ServerID(c.ServerID)
-	r.HeartbeatTimeout, r.ElectionTimeout = c.Timing.Heartbeat, c.Timing.Election
+	// Raft's own timers only help where [Store.replaceSilentLeader] does not get through, and
+	// must not be in its way. A leader's heartbeats follow from them: 4 to 7 a second.
+	r.HeartbeatTimeout = 3 * c.Timing.Heartbeat / 2
+	r.ElectionTimeout = max(c.Timing.Election, r.HeartbeatTimeout)
 	r.LeaderLeaseTimeout = c.Timing.Lease
 	// Followers are told the commit index at once (push.go). This is only for
 	// those that missed it, or come back to a silent mesh; raft's own 50 ms made

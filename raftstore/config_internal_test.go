@@ -19,7 +19,6 @@ func TestConfigSaysWhatIsWrong(t *testing.T) {
 		{"a storage needs a server id", Config{Name: "p", Storage: &Storage{}}, "no data directory"},
 		{"with it no directory", Config{Name: "p", Storage: &Storage{}, ServerID: "s"}, ""},
 		{"without a name no role can be held", Config{Dir: "d"}, "no name"},
-		{"an even number of voters bears no more losses", Config{Name: "p", Dir: "d", Voters: 4}, "want 1, 3 or 5"},
 		{"raft alone cannot carry proposals", Config{Name: "p", Dir: "d", Raft: Network{Listener: l}}, "both or neither"},
 	} {
 		_, err := c.config.withDefaults()

@@ -94,9 +94,30 @@ type disk struct {
 	truncated    atomic.Bool   // the log's end was deleted, and nothing stored since
 
 	appendCount, entryCount, byteCount atomic.Uint64
-	bytesSinceSnapshot                 atomic.Int64 // bytes of log behind the last snapshot
-	noSpace                            atomic.Bool  // the last write to the log found no space
+	bytesSinceSnapshot                 atomic.Int64          // bytes of log behind the last snapshot
+	writeError                         atomic.Pointer[error] // of the last write to the log; nil if it succeeded
+	syncTimes                          syncTimes
 }
+
+// recordWrite notes how a write has ended.
+func (d *disk) recordWrite(err error) {
+	if err == nil {
+		d.writeError.Store(nil)
+	} else {
+		d.writeError.Store(new(err))
+	}
+}
+
+// lastError returns the error of the last write, nil if that succeeded.
+func (d *disk) lastError() error {
+	if err := d.writeError.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// isFull reports whether the last write found no space.
+func (d *disk) isFull() bool { return isNoSpace(d.lastError()) }
 
 func isNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
@@ -154,14 +175,16 @@ func (d *disk) StoreLogs(logs []*raft.Log) error {
 		marked[i] = &c
 		size += len(l.Data)
 	}
+	begin := time.Now()
 	err := d.storage.Logs.StoreLogs(marked)
+	d.syncTimes.record(time.Since(begin))
 	if err != nil && d.truncated.Load() {
 		_ = d.retryUntilWritten("new end of the log", func() error { // its error is ours
 			err = d.storage.Logs.StoreLogs(marked)
 			return err
 		})
 	}
-	d.noSpace.Store(isNoSpace(err))
+	d.recordWrite(err)
 	if err != nil {
 		return fmt.Errorf("store log: %w", err)
 	}
@@ -198,11 +221,11 @@ func (d *disk) retryUntilWritten(what string, write func() error) error {
 		err := write()
 		if err == nil {
 			if warned {
-				d.noSpace.Store(false)
+				d.recordWrite(nil)
 			}
 			return nil
 		}
-		d.noSpace.Store(isNoSpace(err))
+		d.recordWrite(err)
 		if !warned {
 			ctx := context.Background() //nolint:forbidigo // raft's StableStore has no context
 			d.log.ErrorContext(ctx, "cannot write to disk, peer is silent until it can", "what", what, "err", err)

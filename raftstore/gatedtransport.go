@@ -1,9 +1,12 @@
 package raftstore
 
 import (
+	"errors"
 	"io"
+	"net"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -51,6 +54,37 @@ func (p *gatedTransport) InstallSnapshot(to raft.ServerID, at raft.ServerAddress
 		p.waitUntilReachable(to, args.Term)
 	}
 	return err
+}
+
+// RequestVote implements [raft.Transport].
+func (p *gatedTransport) RequestVote(to raft.ServerID, at raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	return repeatOnStaleConn(func() error { return p.raftTransport.RequestVote(to, at, args, resp) })
+}
+
+// RequestPreVote implements [raft.WithPreVote].
+func (p *gatedTransport) RequestPreVote(to raft.ServerID, at raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return repeatOnStaleConn(func() error { return p.raftTransport.RequestPreVote(to, at, args, resp) })
+}
+
+// maxPooledConns is how many connections to each peer raft's transport keeps for later.
+const maxPooledConns = 4
+
+// repeatOnStaleConn repeats a call that failed because its connection had ended. Those that
+// raft's transport has kept from before a peer's restart are found out only by their use, one
+// after the other, and a lost request for a vote costs the time of another election.
+func repeatOnStaleConn(call func() error) error {
+	for range maxPooledConns {
+		if err := call(); !isConnEnded(err) {
+			return err
+		}
+	}
+	return call()
+}
+
+func isConnEnded(err error) bool {
+	return slices.ContainsFunc([]error{io.EOF, io.ErrClosedPipe, net.ErrClosed, syscall.EPIPE, syscall.ECONNRESET}, func(ended error) bool {
+		return errors.Is(err, ended)
+	})
 }
 
 // recordHeartbeat takes note of whether a peer has answered a heartbeat.

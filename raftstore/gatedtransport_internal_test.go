@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"io"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -13,7 +14,25 @@ import (
 type farPeer struct {
 	raftTransport
 
-	away atomic.Bool
+	away  atomic.Bool
+	stale int // connections from before its restart
+}
+
+// RequestVote implements [raft.Transport].
+func (f *farPeer) RequestVote(_ raft.ServerID, _ raft.ServerAddress, _ *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	if f.stale--; f.stale >= 0 {
+		return io.EOF
+	}
+	resp.Granted = true
+	return nil
+}
+
+func TestAVoteIsNotLostOnConnectionsFromBeforeARestart(t *testing.T) {
+	g := &gatedTransport{raftTransport: &farPeer{stale: maxPooledConns}}
+	var resp raft.RequestVoteResponse
+	if err := g.RequestVote("b", "", &raft.RequestVoteRequest{}, &resp); err != nil || !resp.Granted {
+		t.Errorf("got %+v, %v", resp, err)
+	}
 }
 
 // AppendEntries implements [raft.Transport].

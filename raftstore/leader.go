@@ -106,13 +106,13 @@ func (s *Store) leadTerm(ctx context.Context) bool {
 	s.reports.Clear()
 	s.term.Store(t)
 	s.log.InfoContext(ctx, "this peer leads the store", "term", t.number)
-	s.scaleTimeouts(ctx, leaderTimeoutFactor)
 	var duties sync.WaitGroup
 	for _, duty := range []func(context.Context, *leaderTerm){
 		s.startTerm,
 		func(ctx context.Context, t *leaderTerm) { s.pushCommitIndex(ctx, t.number) },
 		s.reconcileVoters,
 		s.reconcileRoles,
+		s.raiseFeatureLevel,
 	} {
 		duties.Go(func() { duty(inner, t) })
 	}
@@ -130,34 +130,11 @@ func (s *Store) leadTerm(ctx context.Context) bool {
 	case leadsNext = <-s.leadership:
 	case <-ctx.Done():
 	}
-	s.scaleTimeouts(ctx, 1)
 	cancel()
 	s.term.Store(nil)
 	duties.Wait()
 	s.log.InfoContext(ctx, "this peer no longer leads the store", "term", t.number)
 	return leadsNext
-}
-
-// leaderTimeoutFactor lengthens a leader's own timeouts; see scaleTimeouts.
-const leaderTimeoutFactor = 1.5
-
-// scaleTimeouts sets raft's heartbeat and election timeouts on this peer to a
-// multiple of the configured ones.
-//
-// Raft derives two things from the heartbeat timeout: how long a follower waits
-// for a heartbeat, and how often a leader sends one (every tenth to fifth of it).
-// A leader waits for none. With longer timeouts it sends 4 or 5 heartbeats a
-// second instead of 6 or 7, each a message there and back to every follower, and
-// still two before its lease is over. As a follower it must have the timeouts of
-// the others again, or it would notice the loss of a leader after them.
-func (s *Store) scaleTimeouts(ctx context.Context, factor float64) {
-	err := s.reloadRaftConfig(func(rc *raft.ReloadableConfig) {
-		rc.HeartbeatTimeout = time.Duration(factor * float64(s.cfg.Timing.Heartbeat))
-		rc.ElectionTimeout = max(s.cfg.Timing.Election, rc.HeartbeatTimeout)
-	})
-	if err != nil {
-		s.log.WarnContext(ctx, "cannot change raft's timeouts, keeping the present ones", "err", err)
-	}
 }
 
 // startTerm commits a barrier. It is the first entry of the term and commits all

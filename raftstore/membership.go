@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -23,13 +24,14 @@ type membership struct {
 
 	mu         sync.Mutex // guards the fields below
 	known      map[member.ServerID]Member
+	losses     decide.Losses
 	raft       *raft.Raft // nil until it runs
 	leavesVote bool       // this peer stops, and another is to vote in its place
 	changed    chan struct{}
 }
 
 func newMembership(self Member) *membership {
-	return &membership{self: self, known: map[member.ServerID]Member{}, changed: make(chan struct{})}
+	return &membership{self: self, known: map[member.ServerID]Member{}, losses: decide.Losses{}, changed: make(chan struct{})}
 }
 
 // SetMembers replaces what the store knows of the full peers. The caller passes
@@ -46,7 +48,15 @@ func (s *Store) SetMembers(all []Member) {
 		return
 	}
 	m.known = next
+	m.losses.Record(all, time.Now())
 	m.signalLocked()
+}
+
+// listWaiting returns the peers that were lost lately and have yet to show that they stay.
+func (m *membership) listWaiting(now time.Time) map[member.ServerID]bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.losses.Waiting(now)
 }
 
 func (m *membership) signalLocked() {

@@ -278,7 +278,7 @@ func (s *Store) sendProposals(ctx context.Context) {
 	for {
 		changed := s.leader.changed.nextSignal() // before leaderID, or a change between the two is missed
 		leader := s.leader.leaderID()
-		if (leader == "" || leader == s.cfg.ServerID) && s.disk.noSpace.Load() {
+		if (leader == "" || leader == s.cfg.ServerID) && s.disk.isFull() {
 			s.proposer.failPending(pendingError(s.quorum.diskFullOutage(store.ErrNoSpace, s.cfg.ServerID))) // no other peer's disk can help
 		}
 		if leader != "" || !waited { // a new proposal has not waited yet, however long there has been no leader

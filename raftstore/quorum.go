@@ -72,10 +72,14 @@ func (q *quorumCheck) requestCheck() {
 // askVoters asks all voters at once, this one included. Those that have not answered
 // when ctx ends are missing.
 func (q *quorumCheck) askVoters(ctx context.Context) map[member.ServerID]Condition {
+	return q.askAll(ctx, q.members.voterIDs())
+}
+
+func (q *quorumCheck) askAll(ctx context.Context, servers []member.ServerID) map[member.ServerID]Condition {
 	var mu sync.Mutex
 	out := map[member.ServerID]Condition{}
 	var all sync.WaitGroup
-	for _, id := range q.members.voterIDs() {
+	for _, id := range servers {
 		all.Go(func() {
 			if c, ok := q.ask(ctx, id); ok {
 				mu.Lock()
@@ -96,6 +100,8 @@ func (q *quorumCheck) outageFrom(conditions map[member.ServerID]Condition) store
 		switch c, ok := conditions[id]; {
 		case !ok:
 			o.Unreachable = append(o.Unreachable, q.members.nameOrID(id))
+		case c.DiskError != "":
+			o.DiskFailed = append(o.DiskFailed, q.members.nameOrID(id))
 		case c.Full:
 			o.DiskFull = append(o.DiskFull, q.members.nameOrID(id))
 		}
@@ -120,7 +126,7 @@ func (q *quorumCheck) noQuorumError() error {
 // there has been no leader for the LeaderlessTimeout, and the voters that answer now
 // are no majority, the request is refused at once.
 func (q *quorumCheck) knownOutage(start time.Time) *store.Outage {
-	if q.disk.noSpace.Load() {
+	if q.disk.isFull() {
 		if v := q.members.voterIDs(); len(v) == 1 && v[0] == q.self {
 			return q.diskFullOutage(store.ErrNoQuorum, q.self)
 		}

@@ -158,12 +158,15 @@ func (r *readIndexer) findIndex(ctx context.Context) (uint64, error) {
 	return r.asFollower.joinNext(ctx)
 }
 
-// askLeader is a follower's round.
+// askLeader is a follower's round. It does not wait for a peer that no longer leads: that may
+// have lost its power.
 func (r *readIndexer) askLeader(ctx context.Context) (uint64, error) {
 	leader := r.leader.leaderID()
 	if leader == "" {
 		return 0, store.ErrNoQuorum
 	}
+	ctx, cancel := r.leader.whileLeading(ctx, leader)
+	defer cancel()
 	b, err := r.peerRPC.callPeer(ctx, leader, callReadIndex, nil)
 	if err != nil {
 		return 0, fmt.Errorf("ask %s for read index: %w", leader, err)

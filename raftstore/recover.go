@@ -12,6 +12,9 @@ import (
 	"skein.dev/skein/raftstore/fsm"
 )
 
+// currentTermKey is the name under which raft keeps its term.
+const currentTermKey = "CurrentTerm"
+
 // Recover makes the server that c describes, which must not run, the only voter of a new
 // incarnation of its cluster, after the loss of a quorum. It returns the revision at which
 // that goes on, 2³⁰ above the last one, so that no client mistakes the new history for the
@@ -37,6 +40,15 @@ func Restore(c Config, incarnation string, in io.Reader, drop ...string) (store.
 		}
 		return dropKeys(m, drop)
 	})
+}
+
+// ReadState returns the state that [Store.WriteSnapshot] wrote to in.
+func ReadState(in io.Reader) (store.View, error) {
+	m := fsm.New(fsm.Limits{})
+	if err := m.Restore(in); err != nil {
+		return nil, err
+	}
+	return m.State().View, nil
 }
 
 // dropKeys deletes all keys that begin with one of prefixes, in as many transactions as that
@@ -83,7 +95,7 @@ func beginIncarnation(c Config, incarnation string, m *fsm.Machine, load func(*d
 	}
 	first, err1 := d.FirstIndex()
 	last, err2 := d.LastIndex()
-	term, err3 := getUint64(d, []byte("CurrentTerm")) // raft's key
+	term, err3 := getUint64(d, []byte(currentTermKey))
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return 0, fmt.Errorf("read bounds of the log: %w", err)
 	}
@@ -94,7 +106,7 @@ func beginIncarnation(c Config, incarnation string, m *fsm.Machine, load func(*d
 		return 0, err
 	}
 	if term == 0 {
-		if err := d.SetUint64([]byte("CurrentTerm"), 1); err != nil {
+		if err := d.SetUint64([]byte(currentTermKey), 1); err != nil {
 			return 0, fmt.Errorf("write term: %w", err)
 		}
 	}

@@ -62,7 +62,9 @@ func (s *Store) sendReport(ctx context.Context, leader member.ServerID) {
 	progress := s.roleProgress.takeProgress()
 	rep := decide.Report{
 		Last: s.raft.LastIndex(), Applied: st.Index, Revision: st.Revision(), Hash: st.Hash,
-		Incarnation: st.Incarnation, Progress: progress, Frozen: st.Frozen != nil, Full: s.disk.noSpace.Load(),
+		Incarnation: st.Incarnation, Progress: progress, Frozen: st.Frozen != nil, Full: s.disk.lastError() != nil,
+		FeatureLevel: s.cfg.Limits.FeatureLevel,
+		SyncTime:     s.disk.syncTimes.median(),
 	}
 	var err error
 	if leader == s.cfg.ServerID {

@@ -33,7 +33,9 @@ type Status struct {
 	Voters      []member.ServerID `json:"voters"`
 	Nonvoters   []member.ServerID `json:"nonvoters"`
 	Incarnation string            `json:"incarnation"`
-	Hash        string            `json:"hash"`
+	// FeatureLevel is the one that the mesh uses: all peers have a program that knows it.
+	FeatureLevel uint32 `json:"featureLevel"`
+	Hash         string `json:"hash"`
 	// Diverged are peers whose data differed from this leader's.
 	Diverged []member.ServerID `json:"diverged,omitempty"`
 	Frozen   string            `json:"frozen,omitempty"`
@@ -51,7 +53,7 @@ func (s *Store) Status() Status {
 		ServerID: s.cfg.ServerID, Leader: s.leader.leaderID(), State: s.raft.State().String(),
 		Term: s.raft.CurrentTerm(), Last: s.raft.LastIndex(), Committed: s.raft.CommitIndex(),
 		Applied: st.Index, Revision: st.Revision(), Oldest: s.machine.Oldest(), Keys: st.Len(),
-		Verified: s.Verified(), Incarnation: st.Incarnation, Hash: fmt.Sprintf("%016x", st.Hash),
+		Verified: s.Verified(), Incarnation: st.Incarnation, FeatureLevel: st.Level, Hash: fmt.Sprintf("%016x", st.Hash),
 		Appends: s.disk.appendCount.Load(), Entries: s.disk.entryCount.Load(), Bytes: s.disk.byteCount.Load(),
 	}
 	for _, srv := range s.members.raftServers() {

@@ -139,7 +139,7 @@ func (s *Store) startRaft() error {
 		}
 	}
 	s.raft, err = raft.NewRaft(rc, &raftFSM{
-		machine: s.machine, proposer: s.proposer, applied: s.applied, watches: s.watches,
+		disk: s.disk, machine: s.machine, proposer: s.proposer, applied: s.applied, watches: s.watches,
 		expiries: s.expiries, pusher: s.commitPush, meshTime: s.meshTime, rolesChanged: s.rolesChanged,
 	}, s.logCache, s.disk, s.cfg.Storage.Snapshots, transport)
 	if err != nil {
@@ -147,7 +147,7 @@ func (s *Store) startRaft() error {
 	}
 	s.disk.raft.Store(s.raft)
 	s.members.setRaft(s.raft)
-	s.committer = &committer{raft: s.raft, state: s.machine.State, clock: s.meshTime}
+	s.committer = &committer{raftEnded: make(chan struct{}), raft: s.raft, state: s.machine.State, clock: s.meshTime}
 	s.leader = &leaderTracker{raft: s.raft, changed: newBroadcast()}
 	s.leader.recordLeader()
 	s.reads, s.quorum = newReadIndexer(s), newQuorumCheck(s)
@@ -167,7 +167,7 @@ func (s *Store) newTransport() raft.Transport {
 		return t
 	}
 	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		ServerAddressProvider: s.members, Logger: newRaftLogger(s.log), MaxPool: 4, Timeout: 5 * time.Second,
+		ServerAddressProvider: s.members, Logger: newRaftLogger(s.log), MaxPool: maxPooledConns, Timeout: 5 * time.Second,
 		// No pipelining: in raft v1.7.3 its sender waits for ever for a
 		// decoder that has ended, when a follower refuses one of two
 		// messages in flight. That follower gets no entry any more, and
@@ -221,7 +221,7 @@ func (s *Store) Run(ctx context.Context) error {
 	defer all.Wait()
 	for _, part := range []func(context.Context){
 		s.sendProposals, s.reads.asLeader.run, s.reads.asFollower.run, s.quorum.run,
-		s.sendReports, s.runLeadership, s.watchLeader, s.takeSnapshots, s.verifyReplica,
+		s.sendReports, s.runLeadership, s.watchLeader, s.replaceSilentLeader, s.takeSnapshots, s.verifyReplica,
 	} {
 		all.Go(func() { part(inner) })
 	}
@@ -309,6 +309,7 @@ func (s *Store) Close() error {
 			err = t.Close()
 		}
 		err = errors.Join(err, s.raft.Shutdown().Error())
+		close(s.committer.raftEnded)
 		s.committer.running.Wait()
 		err = errors.Join(err, s.disk.saveCommitIndex(commit), s.cfg.Storage.Close())
 		s.proposer.close()
@@ -331,6 +332,12 @@ func (s *Store) Local() store.View { return s.machine.State().View }
 
 // At implements [store.Store].
 func (s *Store) At(rev store.Revision) (store.View, error) { return s.machine.At(rev) }
+
+// RevisionBefore returns the revision that the data had so long ago; [store.ErrCompacted] if it
+// is no longer kept.
+func (s *Store) RevisionBefore(ago time.Duration) (store.Revision, error) {
+	return s.machine.RevisionAt(s.meshTime.now() - int64(ago))
+}
 
 // Wait implements [store.Store].
 func (s *Store) Wait(ctx context.Context, rev store.Revision) error {

@@ -133,9 +133,7 @@ func openTail(dir string, inner raft.LogStore) (*logTail, error) {
 
 // makeTail makes the file of an empty tail.
 func makeTail(path string) error {
-	image := make([]byte, recordsBegin+2*tailHalf)
-	copy(image, encodeHeader(0))
-	return atomicfile.WriteSynced(path, image, 0o600)
+	return atomicfile.WriteSynced(path, EmptyTail(tailHalf), 0o600)
 }
 
 // Salvage ends the log of the server in dir at the first damaged entry:

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"skein.dev/skein/raftstore/fsm"
 )
 
 // The file of a tail: two slots for its header, then records. The slots are in
@@ -27,6 +29,12 @@ type layout struct {
 	slotSize    int
 	firstHalf   int // of the first half
 	readRecords func(half []byte, gen uint64) ([]*raft.Log, error)
+}
+
+// Formats returns the newest formats of its files that this program reads, by their names. A file
+// may be written in its newest as soon as the program has run.
+func Formats() map[string]int {
+	return map[string]int{"log": int(tailMagic[len(tailFamily)] - '0'), "log entries": fsm.Format, "snapshots": fsm.SnapshotFormat}
 }
 
 func newestLayout() layout { return layout{tailMagic, slotSize, recordsBegin, readRecords} }

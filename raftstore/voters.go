@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/raftstore/decide"
 )
 
@@ -22,17 +24,7 @@ func (s *Store) reconcileVoters(ctx context.Context, t *leaderTerm) {
 	}
 	for {
 		members, reports := s.members.nextChange(), s.reported.nextSignal()
-		now := time.Now()
-		v := decide.Voters{
-			Members: s.judgeMembers(t, now), Leader: s.cfg.ServerID, Max: s.cfg.Voters,
-			CaughtUp:     s.reports.CaughtUp(now, 3*s.cfg.Timing.ReportInterval),
-			LeaderFrozen: s.machine.State().Frozen != nil,
-		}
-		for _, srv := range s.members.raftServers() {
-			v.Servers = append(v.Servers, decide.Server{ID: member.ServerID(srv.ID), Voter: srv.Suffrage == raft.Voter})
-		}
-		v.CaughtUp[s.cfg.ServerID] = true
-		c := v.NextConfirmed(func(id member.ServerID) bool {
+		c := s.assessVoters(t).NextConfirmed(func(id member.ServerID) bool {
 			ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.ReportInterval)
 			defer cancel()
 			return s.reads.confirmTerm(ctx, id, t.number)
@@ -55,8 +47,26 @@ func (s *Store) reconcileVoters(ctx context.Context, t *leaderTerm) {
 	}
 }
 
+// assessVoters returns all that the choice of voters rests on, as the leader knows it now.
+func (s *Store) assessVoters(t *leaderTerm) decide.Voters {
+	now := time.Now()
+	most, _ := strconv.Atoi(setting.Find(s.Local(), setting.Voters)) // 0 if it is not a number: by size
+	v := decide.Voters{
+		Members: s.judgeMembers(t, now), Leader: s.cfg.ServerID, Max: most,
+		CaughtUp:     s.reports.CaughtUp(now, 3*s.cfg.Timing.ReportInterval),
+		Waits:        s.members.listWaiting(now),
+		Slow:         s.reports.Slow(),
+		LeaderFrozen: s.machine.State().Frozen != nil,
+	}
+	for _, srv := range s.members.raftServers() {
+		v.Servers = append(v.Servers, decide.Server{ID: member.ServerID(srv.ID), Voter: srv.Suffrage == raft.Voter})
+	}
+	v.CaughtUp[s.cfg.ServerID] = true
+	return v
+}
+
 // judgeMembers returns the members as the choice of voters sees them. A voter that
-// has not reported for long, or has a full disk, counts as dead: its machine may live,
+// has not reported for long, or cannot write to its disk, counts as dead: its machine may live,
 // but a daemon that hangs or cannot store an entry helps no majority. This peer counts
 // as leaving when it stops as the only voter.
 func (s *Store) judgeMembers(t *leaderTerm, now time.Time) []Member {

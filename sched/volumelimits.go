@@ -1,8 +1,12 @@
 package sched
 
 import (
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
 
 	"skein.dev/skein/api/attachment"
 	"skein.dev/skein/sched/decide"
@@ -68,4 +72,27 @@ func (s *Scheduler) attachedVolume(c *corev1.PersistentVolumeClaim) decide.Attac
 		return decide.AttachedVolume{}
 	}
 	return decide.AttachedVolume{Driver: pv.Spec.CSI.Driver, Handle: pv.Spec.CSI.VolumeHandle}
+}
+
+// findRequiredDrivers returns the drivers of the pod's claims that keep pods off the nodes on
+// which they do not run (KEP-5030).
+func (s *Scheduler) findRequiredDrivers(pod *corev1.Pod) []decide.RequiredDriver {
+	var out []decide.RequiredDriver
+	for _, name := range attachment.ClaimNames(pod) {
+		claim, err := s.volumes.claims.PersistentVolumeClaims(pod.Namespace).Get(name)
+		if err != nil {
+			continue
+		}
+		driver, err := s.volumes.drivers.Get(s.attachedVolume(claim).Driver)
+		if err != nil || !ptr.Deref(driver.Spec.PreventPodSchedulingIfMissing, false) {
+			continue
+		}
+		required := decide.RequiredDriver{Name: driver.Name, Nodes: map[string]bool{}}
+		nodes, _ := s.volumes.csiNodes.List(labels.Everything()) // an informer's lister does not fail
+		for _, n := range nodes {
+			required.Nodes[n.Name] = slices.ContainsFunc(n.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == driver.Name })
+		}
+		out = append(out, required)
+	}
+	return out
 }

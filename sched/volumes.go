@@ -68,7 +68,7 @@ func (s *Scheduler) checkClaims(pod *decide.PodInfo) (pending []*corev1.Persiste
 		}
 		pod.VolumeZones = append(pod.VolumeZones, volumeZones(pv)...)
 	}
-	pod.VolumeLimits = s.findVolumeLimits(pod.Object)
+	pod.VolumeLimits, pod.RequiredDrivers = s.findVolumeLimits(pod.Object), s.findRequiredDrivers(pod.Object)
 	return pending, ""
 }
 
@@ -114,6 +114,7 @@ const noProvisioner = "kubernetes.io/no-provisioner"
 func (s *Scheduler) findVolumeCandidates(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) decide.UnboundClaim {
 	w := decide.UnboundClaim{
 		Provisioned: class.Provisioner != noProvisioner, Topology: allowedTopology(class), SelectedNode: claim.Annotations[selectedNodeAnnotation],
+		Bytes: claim.Spec.Resources.Requests.Storage().Value(),
 	}
 	if w.Provisioned {
 		w.Space, w.SpaceKnown = s.nodesWithCapacity(claim, class)
@@ -141,9 +142,9 @@ func (s *Scheduler) findVolumeCandidates(claim *corev1.PersistentVolumeClaim, cl
 	return w
 }
 
-// nodesWithCapacity returns the labels of the nodes on which the class's driver has room
+// nodesWithCapacity returns the places at which the class's driver has room
 // for the claim; known is false for drivers that do not say (KEP-1472).
-func (s *Scheduler) nodesWithCapacity(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) (space []labels.Selector, known bool) {
+func (s *Scheduler) nodesWithCapacity(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) (space []decide.StorageCapacity, known bool) {
 	driver, err := s.volumes.drivers.Get(class.Provisioner)
 	if err != nil || driver.Spec.StorageCapacity == nil || !*driver.Spec.StorageCapacity {
 		return nil, false
@@ -162,7 +163,7 @@ func (s *Scheduler) nodesWithCapacity(claim *corev1.PersistentVolumeClaim, class
 			continue
 		}
 		if sel, err := metav1.LabelSelectorAsSelector(c.NodeTopology); err == nil {
-			space = append(space, sel)
+			space = append(space, decide.StorageCapacity{Nodes: sel, Bytes: max(largest.Value(), cmp.Or(c.Capacity, largest).Value())})
 		}
 	}
 	return space, true

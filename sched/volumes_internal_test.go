@@ -169,7 +169,7 @@ func TestOnlyNodesWithEnoughSpaceGetAVolume(t *testing.T) {
 		})
 	}
 	space, known := s.nodesWithCapacity(claim, class)
-	if !known || len(space) != 1 || !space[0].Matches(labels.Set{"node": "large"}) {
+	if !known || len(space) != 1 || !space[0].Nodes.Matches(labels.Set{"node": "large"}) {
 		t.Errorf("space: %v, known %v", space, known)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 )
 
 // Write replaces a file. After a power cut it may be empty: for what is written anew
@@ -43,6 +44,16 @@ func SyncDir(path string) error {
 		return err
 	}
 	return errors.Join(d.Sync(), d.Close())
+}
+
+// NameOfPart returns the name of the file of which a write that was cut off has left a part
+// called name; ok is false if name is no such part's.
+func NameOfPart(name string) (file string, ok bool) {
+	end := strings.LastIndexByte(name, '.')
+	if end < 2 || name[0] != '.' || strings.Trim(name[end+1:], "0123456789") != "" {
+		return "", false
+	}
+	return name[1:end], true
 }
 
 func replaceFile(path string, mode os.FileMode, fill func(*os.File) error) error {

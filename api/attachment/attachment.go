@@ -25,6 +25,11 @@ func VolumeName(driver, handle string) corev1.UniqueVolumeName {
 	return corev1.UniqueVolumeName("kubernetes.io/csi/" + driver + "^" + handle)
 }
 
+// ReleasedAnnotation of a lost node lists the claims, as namespace/name and separated by commas,
+// whose pods its guard has ended: their volumes are detached, though the node last said that it
+// has them mounted.
+const ReleasedAnnotation = "mesh.skein.dev/released-claims"
+
 // ClaimNames returns the names of the claims that the pod uses, in the order of its
 // volumes, those that are made for its ephemeral volumes included.
 func ClaimNames(p *corev1.Pod) []string {

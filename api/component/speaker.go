@@ -14,14 +14,14 @@ type Speaker struct {
 	Nodes corelisters.NodeLister
 }
 
-// Speaks reports whether it is this peer: the first by name that is alive and has a
-// Node. While peers disagree about that, two may report, or none.
+// Speaks reports whether it is this peer: the first full peer by name that is alive and has
+// a Node. While peers disagree about that, two may report, or none.
 func (s Speaker) Speaks() bool {
 	if s.View == nil {
 		return true
 	}
 	for _, p := range s.View.Peers() {
-		if p.State == member.Dead || p.State == member.Left {
+		if p.State == member.Dead || p.State == member.Left || p.Worker {
 			continue
 		}
 		if _, err := s.Nodes.Get(string(p.Name)); err == nil {

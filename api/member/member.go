@@ -32,6 +32,13 @@ const (
 	Left       State = "Left"       // said goodbye
 )
 
+// One of the role labels is on every Node that is a peer: each full peer is part of the control
+// plane. Kubelets may not set them themselves.
+const (
+	ControlPlaneLabel = "node-role.kubernetes.io/control-plane"
+	WorkerLabel       = "node-role.kubernetes.io/worker"
+)
+
 // Peer is one member as this peer sees it now.
 type Peer struct {
 	Name      Name
@@ -39,6 +46,7 @@ type Peer struct {
 	Addresses []netip.Addr // at least one; the first is the one peers dial
 	Zone      string
 	Version   string
+	Worker    bool // it has no replica and serves no API
 	State     State
 	// Since is when State was entered, by this peer's clock. An absence that
 	// began as a crash or a planned stop counts from there.

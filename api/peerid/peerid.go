@@ -27,6 +27,10 @@ const (
 // were asked for, but always under a node's name.
 const APIServer = "kube-apiserver"
 
+// WorkersGroup is the group of the users that workers are, besides system:nodes. Its rights
+// are what service proxy and cluster DNS of a worker read.
+const WorkersGroup = "system:skein-workers"
+
 // ErrNoServerID is wrapped by the errors of ServerID.
 var ErrNoServerID = errors.New("certificate names no peer")
 

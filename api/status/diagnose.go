@@ -26,11 +26,11 @@ const (
 // Diagnose derives from the facts in m, at the time now, Healthy, Outlook and Tolerates,
 // and each peer's Status, StatusSince and Troubles.
 func (m *Mesh) Diagnose(now time.Time) {
-	m.Healthy = m.Answered != ""
+	m.Healthy = m.Answered != "" && (m.Backups == nil || m.Backups.Problem == "")
 	for i := range m.Peers {
 		p := &m.Peers[i]
 		p.setStatus(now)
-		p.Troubles = p.findTroubles(m.Quorum)
+		p.Troubles = append(p.findTroubles(m.Quorum), m.findClockTrouble(p)...)
 		m.Healthy = m.Healthy && len(p.Troubles) == 0
 	}
 	m.setOutlook()
@@ -94,6 +94,9 @@ func (p *Peer) findTroubles(quorum bool) []Trouble {
 		}
 	}
 	add(p.Disk != nil && p.Disk.Full, DiskFull, "the disk is full: it cannot write down what the mesh decides", p.makeRoom())
+	if d := p.Disk; d != nil {
+		add(d.Error != "", DiskFails, "its disk fails: "+d.Error, "`dmesg`"+p.onThisPeer()+" says more; it goes on by itself when it can write")
+	}
 	add(p.Frozen != "", OldProgram, "its program is older than the mesh's data: "+p.Frozen, "install there the version that the others have, then `skein stop` and `skein start --detach`")
 	add(p.Diverged, DataDiffer, "its data differ from the mesh's: it gives them up and copies them anew", "")
 	add(!p.APIOnly && len(p.Conditions) == 0, NoNode, "it has no Node yet: its kubelet has not started", p.readLog())
@@ -125,7 +128,11 @@ func (p *Peer) explainAbsence(quorum bool) Trouble {
 	}
 	switch member.State(p.Health) {
 	case member.Dead:
-		return Trouble{Dead, "its machine does not answer", "start it, and " + start + "; if it is lost for good: " + giveUp}
+		message := "its machine does not answer"
+		if !p.FencedAt.IsZero() {
+			message += "; pods that must not run twice end there by " + p.FencedAt.Format(time.TimeOnly) + " and run elsewhere then"
+		}
+		return Trouble{Dead, message, "start it, and " + start + "; if it is lost for good: " + giveUp}
 	case member.Left:
 		return Trouble{HasLeft, "it has said goodbye, but is still on record", "`skein remove " + p.Name + "`"}
 	case member.Stopped:
@@ -222,7 +229,7 @@ func (m *Mesh) setOutlook() {
 	}
 }
 
-// findOutage lists the voters that do not answer or have a full disk.
+// findOutage lists the voters that do not answer or cannot write to their disks.
 func (m *Mesh) findOutage() store.Outage {
 	o := store.Outage{Kind: store.ErrNoQuorum}
 	for _, p := range m.Peers {
@@ -234,6 +241,8 @@ func (m *Mesh) findOutage() store.Outage {
 			o.Unreachable = append(o.Unreachable, p.Name)
 		} else if p.Disk != nil && p.Disk.Full {
 			o.DiskFull = append(o.DiskFull, p.Name)
+		} else if p.Disk != nil && p.Disk.Error != "" {
+			o.DiskFailed = append(o.DiskFailed, p.Name)
 		}
 	}
 	return o
@@ -252,6 +261,9 @@ func (m *Mesh) CheckQuorum() error {
 	}
 	if len(o.DiskFull) > 0 {
 		steps = append(steps, "make room on the disk of "+strings.Join(o.DiskFull, " or "))
+	}
+	if len(o.DiskFailed) > 0 {
+		steps = append(steps, "repair the disk of "+strings.Join(o.DiskFailed, " or "))
 	}
 	if len(steps) == 0 {
 		return &o

@@ -60,6 +60,10 @@ func TestEachTroubleHasItsReasonAndRemedy(t *testing.T) {
 			},
 			"NotReady", now.Sub(time.Time{}), status.HasLeft, "was removed from it", "`skein reset --yes`, then `skein join`",
 		},
+		"a disk that fails says how": {
+			func(p *status.Peer) { p.Disk.Error = "read-only file system" },
+			"Ready", 59 * time.Minute, status.DiskFails, "read-only file system", "`dmesg` on b",
+		},
 		"cordoned": {
 			func(p *status.Peer) { p.Cordoned = true },
 			"Ready,SchedulingDisabled", 59 * time.Minute, status.Cordoned, "takes no new pods", "`skein uncordon b`",
@@ -230,6 +234,33 @@ func TestWithoutQuorumTheMissingAreNamed(t *testing.T) {
 		}
 		if err == nil || err.Error() != c.want || strings.Join(hint.Of(err), "|") != c.remedy {
 			t.Errorf("%s: got %v, hint %q", rule, err, hint.Of(err))
+		}
+	}
+}
+
+func TestAClockThatHasJumpedIsNamed(t *testing.T) {
+	for want, offsets := range map[string][]time.Duration{
+		"":                                   {0, time.Second, -30 * time.Second},
+		"a 1h0m0s ahead of":                  {time.Hour, 0, 0},
+		"c 1h0m0s behind":                    {0, 0, -time.Hour},
+		"a 1h0m0s behind, b 1h0m0s ahead of": {0, time.Hour},
+	} {
+		m := status.Mesh{Answered: "a", Quorum: true, Peers: []status.Peer{well("old-program", "non-voter")}}
+		for i, offset := range offsets {
+			p := well("abc"[i:i+1], "voter")
+			p.Clock = now.Add(offset)
+			m.Peers = append(m.Peers, p)
+		}
+		m.Diagnose(now)
+		var named []string
+		for _, p := range m.Peers {
+			for _, trouble := range p.Troubles {
+				how, _, _ := strings.Cut(strings.TrimPrefix(trouble.Message, "its clock is"), " that of")
+				named = append(named, p.Name+how)
+			}
+		}
+		if got := strings.Join(named, ", "); got != want {
+			t.Errorf("clocks %v: got %q, want %q", offsets, got, want)
 		}
 	}
 }

@@ -35,8 +35,21 @@ type Mesh struct {
 	// Answered names the peer this status comes from; empty: no peer answered,
 	// and all there is comes from the machine where the question was asked.
 	Answered string `json:"answered"`
+	// Backups is nil if the mesh makes none by itself.
+	Backups *Backups `json:"backups,omitempty"`
+	// Rotation says how far the replacement of the mesh's keys is while it is under way.
+	Rotation string `json:"rotation,omitempty"`
 	// Store holds figures of the answering peer's log, for benchmarks.
 	Store Store `json:"store"`
+}
+
+// Backups is how it goes with the mesh's own backups.
+type Backups struct {
+	Location string `json:"location"`
+	// Newest is when the newest one was made; the zero time before the first.
+	Newest time.Time `json:"newest,omitzero"`
+	// Problem is why there is none as new as there should be.
+	Problem string `json:"problem,omitempty"`
 }
 
 // Leaders names the holder of each leadership.
@@ -65,6 +78,9 @@ type Peer struct {
 	Since  time.Time `json:"since,omitzero"`
 	// Raft is "leader", "voter", "non-voter" or "none".
 	Raft string `json:"raft"`
+	// Vote says in a few words whether the peer votes in the store, and why not; empty if
+	// no leader says so.
+	Vote string `json:"vote,omitempty"`
 	// Answers says that its store answered the answering peer's question.
 	Answers bool `json:"answers"`
 	// Stranger says that it runs but is not on record: it has left the mesh or
@@ -77,14 +93,24 @@ type Peer struct {
 	Frozen string `json:"frozen,omitempty"`
 	// Ready is the Node's Ready condition.
 	Ready bool `json:"ready"`
+	// FencedAt is when the pods of a lost machine that must not run twice had certainly ended,
+	// or will have.
+	FencedAt time.Time `json:"fencedAt,omitzero"`
 	// Cordoned says that the Node takes no new pods by an operator's wish.
 	Cordoned bool `json:"cordoned,omitempty"`
 	// Conditions are the Node's.
 	Conditions []Condition `json:"conditions,omitempty"`
 	// APIOnly says that the peer is only an API server and has no Node.
 	APIOnly bool `json:"apiOnly,omitempty"`
+	// Worker says that the machine runs pods and has no replica of the cluster's state.
+	Worker bool `json:"worker,omitempty"`
 	// Disk is the file system with the peer's data, if it answers.
 	Disk *Disk `json:"disk,omitempty"`
+	// Clock is the time on its machine when it answered.
+	Clock time.Time `json:"clock,omitzero"`
+	// CertificateExpires is when its certificate would end if it were not renewed, which it is at
+	// half of its life. It is known of the answering peer.
+	CertificateExpires time.Time `json:"certificateExpires,omitzero"`
 	// LogEnd is how far the log of its store reaches, if it answers.
 	LogEnd *member.LogEnd `json:"logEnd,omitempty"`
 	// Log is the daemon's log on the peer's machine, if it answers.
@@ -117,6 +143,8 @@ const (
 	NoNode        = "NoNode"
 	Cordoned      = "Cordoned"
 	DiskFull      = "DiskFull"
+	DiskFails     = "DiskFails"
+	ClockWrong    = "ClockWrong"
 	OldProgram    = "OldProgram"
 	DataDiffer    = "DataDiffer"
 )
@@ -136,6 +164,8 @@ type Disk struct {
 	SizeBytes uint64 `json:"sizeBytes"`
 	// Full says that the last write to the store's log found no space.
 	Full bool `json:"full,omitempty"`
+	// Error says why that write failed otherwise.
+	Error string `json:"error,omitempty"`
 }
 
 // Daemon is the state of a peer's daemon as its guard reports it.

@@ -13,33 +13,39 @@ type Outage struct {
 	// Voters counts the voters that the reporting peer knows.
 	Voters int
 	// Unreachable names the voters that do not answer that peer, DiskFull the
-	// voters that report a full disk.
-	Unreachable, DiskFull []string
+	// voters that report a full disk, DiskFailed those that report another error of theirs.
+	Unreachable, DiskFull, DiskFailed []string
 }
 
 // Available counts the voters that can take part in a majority.
-func (o *Outage) Available() int { return o.Voters - len(o.Unreachable) - len(o.DiskFull) }
+func (o *Outage) Available() int {
+	return o.Voters - len(o.Unreachable) - len(o.DiskFull) - len(o.DiskFailed)
+}
 
 // LacksMajority reports whether the available voters are no majority: then no
 // leader can be elected until others come back.
 func (o *Outage) LacksMajority() bool { return o.Voters > 0 && o.Available() <= o.Voters/2 }
 
 func (o *Outage) Error() string {
-	full := ""
+	var faults []string
 	if len(o.DiskFull) > 0 {
-		full = "the disk of " + joinNames(o.DiskFull) + " is full"
+		faults = append(faults, "the disk of "+joinNames(o.DiskFull)+" is full")
 	}
+	if len(o.DiskFailed) > 0 {
+		faults = append(faults, "the disk of "+joinNames(o.DiskFailed)+" fails")
+	}
+	disks := strings.Join(faults, ", and ")
 	switch {
-	case full != "" && len(o.Unreachable) == 0:
-		return full
+	case disks != "" && len(o.Unreachable) == 0:
+		return disks
 	case o.Voters == 0:
 		return "no quorum: no voter has reached this peer yet"
 	case !o.LacksMajority():
 		return "no quorum: the voters have not elected a leader yet"
 	}
 	text := "no quorum: " + joinNames(o.Unreachable) + " " + singularOrPlural(len(o.Unreachable), "does", "do") + " not answer"
-	if full != "" {
-		text += ", and " + full
+	if disks != "" {
+		text += ", and " + disks
 	}
 	if o.Voters == 1 {
 		return text + ", the only voter"

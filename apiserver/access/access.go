@@ -22,6 +22,7 @@ import (
 	tokenunion "k8s.io/apiserver/pkg/authentication/token/union"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver/authn"
 	"skein.dev/skein/apiserver/authz"
 	"skein.dev/skein/apiserver/objects"
@@ -39,11 +40,12 @@ type Config struct {
 	InProcess authenticator.Request
 	// ServiceAccounts authenticates tokens of service accounts; nil: none is good.
 	ServiceAccounts authenticator.Token
-	// ClientCAs signs client certificates; nil: none is good.
-	ClientCAs *x509.CertPool
-	// FrontProxyCAPEM signs the certificates of front proxies; empty: none is
-	// trusted.
-	FrontProxyCAPEM []byte
+	// ClientCA signs client certificates; nil: none is good.
+	ClientCA *trust.Bundle
+	// IsRevoked tells client certificates that are no longer good; nil: all are.
+	IsRevoked func(*x509.Certificate) bool
+	// FrontProxyCA signs the certificates of front proxies; nil: none is trusted.
+	FrontProxyCA *trust.Bundle
 	// AuthenticationFile and AuthorizationFile are paths of an
 	// AuthenticationConfiguration and an AuthorizationConfiguration; may be empty.
 	AuthenticationFile, AuthorizationFile string
@@ -77,9 +79,8 @@ type Access struct {
 // until ctx ends.
 func New(ctx context.Context, c Config) (*Access, error) {
 	a := &Access{RBAC: authz.NewRBAC(func() authz.Policy { return readPolicy(c.Objects) })}
-	var err error
-	if a.RequestHeaders, err = newRequestHeaderConfig(c.FrontProxyCAPEM); err != nil {
-		return nil, err
+	if c.FrontProxyCA != nil {
+		a.RequestHeaders = newRequestHeaderConfig()
 	}
 	if err := a.buildAuthenticator(ctx, &c); err != nil {
 		return nil, err
@@ -102,10 +103,10 @@ const (
 func (a *Access) buildAuthenticator(ctx context.Context, c *Config) error {
 	all := []authenticator.Request{c.InProcess}
 	if a.RequestHeaders != nil {
-		all = append(all, newFrontProxyAuthn(a.RequestHeaders))
+		all = append(all, newFrontProxyAuthn(a.RequestHeaders, authn.VerifyOptions(c.FrontProxyCA)))
 	}
-	if c.ClientCAs != nil {
-		all = append(all, authn.Certificates(c.ClientCAs))
+	if c.ClientCA != nil {
+		all = append(all, authn.Certificates(c.ClientCA, c.IsRevoked))
 	}
 	tokens := []authenticator.Token{authenticator.WrapAudienceAgnosticToken([]string{c.Issuer}, authn.Bootstrap{Reader: c.Objects})}
 	if c.ServiceAccounts != nil {
@@ -125,7 +126,7 @@ func (a *Access) buildAuthenticator(ctx context.Context, c *Config) error {
 		tokens = append(tokens, ask)
 	}
 	a.Tokens = cache.New(tokenunion.New(tokens...), false, tokenSuccessTTL, tokenFailureTTL)
-	a.delegated = newDelegatedAuthn(a.Tokens, c.ClientCAs)
+	a.delegated = newDelegatedAuthn(a.Tokens, c)
 	all = append(all, bearertoken.New(a.Tokens), websocket.NewProtocolAuthenticator(a.Tokens))
 	known := group.NewAuthenticatedGroupAdder(union.New(all...))
 	a.Authenticator = union.NewFailOnError(known, external)

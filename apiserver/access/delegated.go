@@ -2,7 +2,6 @@ package access
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
@@ -22,10 +21,10 @@ import (
 var ErrUnauthenticated = errors.New("a client certificate or a bearer token that the cluster knows is needed")
 
 // newDelegatedAuthn authenticates clients of this peer's other servers.
-func newDelegatedAuthn(tokens authenticator.Token, clientCAs *x509.CertPool) authenticator.Request {
+func newDelegatedAuthn(tokens authenticator.Token, c *Config) authenticator.Request {
 	all := []authenticator.Request{bearertoken.New(tokens)}
-	if clientCAs != nil {
-		all = append(all, authn.Certificates(clientCAs))
+	if c.ClientCA != nil {
+		all = append(all, authn.Certificates(c.ClientCA, c.IsRevoked))
 	}
 	return group.NewAuthenticatedGroupAdder(union.New(all...))
 }

@@ -1,42 +1,33 @@
 package access
 
 import (
-	"fmt"
 	"net/http"
 
 	"k8s.io/apiserver/pkg/authentication/authenticator"
 	"k8s.io/apiserver/pkg/authentication/authenticatorfactory"
 	"k8s.io/apiserver/pkg/authentication/request/headerrequest"
-	"k8s.io/apiserver/pkg/server/dynamiccertificates"
+	authx509 "k8s.io/apiserver/pkg/authentication/request/x509"
 )
 
 // frontProxyName is the common name of the certificate with which an API server
 // passes requests on to another one.
 const frontProxyName = "front-proxy-client"
 
-// newRequestHeaderConfig names the headers in which a front proxy, whose
-// certificate is signed by the authority caPEM, says for which user it asks. Nil:
-// no front proxy is trusted.
-func newRequestHeaderConfig(caPEM []byte) (*authenticatorfactory.RequestHeaderConfig, error) {
-	if len(caPEM) == 0 {
-		return nil, nil //nolint:nilnil // documented
-	}
-	ca, err := dynamiccertificates.NewStaticCAContent("front-proxy", caPEM)
-	if err != nil {
-		return nil, fmt.Errorf("front proxy's authority: %w", err)
-	}
+// newRequestHeaderConfig names the headers in which a front proxy says for which user
+// it asks.
+func newRequestHeaderConfig() *authenticatorfactory.RequestHeaderConfig {
 	fixed := func(v string) headerrequest.StringSliceProvider { return headerrequest.StaticStringSlice{v} }
 	return &authenticatorfactory.RequestHeaderConfig{
 		UsernameHeaders: fixed("X-Remote-User"), UIDHeaders: fixed("X-Remote-Uid"), GroupHeaders: fixed("X-Remote-Group"),
-		ExtraHeaderPrefixes: fixed("X-Remote-Extra-"), CAContentProvider: ca, AllowedClientNames: fixed(frontProxyName),
-	}, nil
+		ExtraHeaderPrefixes: fixed("X-Remote-Extra-"), AllowedClientNames: fixed(frontProxyName),
+	}
 }
 
 // newFrontProxyAuthn knows the user in whose name a front proxy asks. Requests
 // that name none, which are nearly all, are not held against the proxies'
 // authority: verifying a certificate costs more than the rest of a GET.
-func newFrontProxyAuthn(c *authenticatorfactory.RequestHeaderConfig) authenticator.Request {
-	proxied := headerrequest.NewDynamicVerifyOptionsSecure(c.CAContentProvider.VerifyOptions, c.AllowedClientNames,
+func newFrontProxyAuthn(c *authenticatorfactory.RequestHeaderConfig, verify authx509.VerifyOptionFunc) authenticator.Request {
+	proxied := headerrequest.NewDynamicVerifyOptionsSecure(verify, c.AllowedClientNames,
 		c.UsernameHeaders, c.UIDHeaders, c.GroupHeaders, c.ExtraHeaderPrefixes)
 	return authenticator.RequestFunc(func(r *http.Request) (*authenticator.Response, bool, error) {
 		for _, name := range c.UsernameHeaders.Value() {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/transport"
 
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/servertest"
 )
@@ -25,8 +26,7 @@ func proxied(t *testing.T) (*servertest.Server, *servertest.Authority) {
 		t.Fatal(err)
 	}
 	return servertest.Start(t, func(c *apiserver.Config) {
-		c.FrontProxy = apiserver.FrontProxy{CAPEM: ca.PEM, CertFile: file, KeyFile: file}
-		c.ClientCAPEM = ca.PEM
+		c.FrontProxy = apiserver.FrontProxy{CA: trust.New(ca.PEM), CertFile: file, KeyFile: file}
 	}), ca
 }
 

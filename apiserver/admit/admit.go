@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"net/netip"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -53,6 +54,8 @@ type Config struct {
 	// PodSecurity holds the default levels and the exemptions of the plugin
 	// PodSecurity; nil: everything is privileged that no namespace restricts.
 	PodSecurity *podsecurityconfig.PodSecurityConfiguration
+	// PodCIDRs are the cluster's ranges for pods, which no pool of addresses may have.
+	PodCIDRs []netip.Prefix
 	// Plugins enables and disables plugins.
 	Plugins Plugins
 }
@@ -98,6 +101,7 @@ func (c *Config) listRules() []*rule {
 		{plugin: "CertificateSubjectRestriction", validate: certificateSubjectRestriction, operations: create},
 		{plugin: "DefaultIngressClass", mutate: c.defaultIngressClass, operations: create},
 		{plugin: "DenyServiceExternalIPs", optional: true, validate: denyServiceExternalIPs, operations: both},
+		{validate: c.checkAddressPool, operations: both},
 		{validate: c.authorizePolicyParams, operations: both},  // upstream: registry of admission policies
 		{validate: c.checkDeviceAdminAccess, operations: both}, // upstream: registry of resourceclaims
 		{validate: c.authorizeClaimStatus, operations: update}, // upstream: registry of resourceclaims

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apiserver/pkg/admission"
 	kubeletapis "k8s.io/kubelet/pkg/apis"
 
+	"skein.dev/skein/api/peerid"
 	"skein.dev/skein/apiserver/authz"
 )
 
@@ -175,7 +176,8 @@ func restrictSlice(node string, a admission.Attributes) error {
 }
 
 // restrictRequest lets a node request kubelet certificates only in its own
-// name.
+// name. A worker gets its client certificates from the full peers: by their key they
+// lose their worth when it is removed, and one of another key would not.
 func restrictRequest(node string, a admission.Attributes) error {
 	if a.GetOperation() != admission.Create {
 		return nil
@@ -183,6 +185,10 @@ func restrictRequest(node string, a admission.Attributes) error {
 	csr, ok := a.GetObject().(*certificatesv1.CertificateSigningRequest)
 	if !ok {
 		return newForbidden(a, "unexpected type %T", a.GetObject())
+	}
+	client := csr.Spec.SignerName == certificatesv1.KubeAPIServerClientKubeletSignerName || csr.Spec.SignerName == certificatesv1.KubeAPIServerClientSignerName
+	if client && slices.Contains(a.GetUserInfo().GetGroups(), peerid.WorkersGroup) {
+		return newForbidden(a, "worker %q may not request client certificates: the mesh renews its own", node)
 	}
 	if csr.Spec.SignerName != certificatesv1.KubeletServingSignerName && csr.Spec.SignerName != certificatesv1.KubeAPIServerClientKubeletSignerName {
 		return nil

@@ -19,6 +19,7 @@ import (
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 	aggclient "k8s.io/kube-aggregator/pkg/client/clientset_generated/clientset"
 
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/servertest"
 )
@@ -74,8 +75,7 @@ func TestRequestsForAnotherServersGroupAreLedThereUnderTheUsersName(t *testing.T
 		t.Fatal(err)
 	}
 	f := servertest.Start(t, func(c *apiserver.Config) {
-		c.FrontProxy = apiserver.FrontProxy{CertFile: file, KeyFile: file, CAPEM: ca.PEM}
-		c.ClientCAPEM = ca.PEM
+		c.FrontProxy = apiserver.FrontProxy{CertFile: file, KeyFile: file, CA: trust.New(ca.PEM)}
 	})
 	client := f.Admin
 	published, err := client.CoreV1().ConfigMaps("kube-system").Get(t.Context(), "extension-apiserver-authentication", metav1.GetOptions{})

@@ -9,6 +9,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/pem"
 	"math/big"
 	"net/http/httptest"
 	"slices"
@@ -22,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apiserver/pkg/authentication/authenticator"
 
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver/authn"
 )
 
@@ -215,12 +217,15 @@ func newCertificate(t *testing.T, ca *tls.Certificate, name pkix.Name, ttl time.
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}
 }
 
+func pemOf(c *tls.Certificate) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Leaf.Raw})
+}
+
 func TestAClientCertificateIsGoodUntilItExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca, other := newCertificate(t, nil, pkix.Name{CommonName: "ca"}, time.Hour), newCertificate(t, nil, pkix.Name{CommonName: "other"}, time.Hour)
-		roots := x509.NewCertPool()
-		roots.AddCert(ca.Leaf)
-		a := authn.Certificates(roots)
+		authorities, revoked := trust.New(pemOf(ca)), map[*x509.Certificate]bool{}
+		a := authn.Certificates(authorities, func(c *x509.Certificate) bool { return revoked[c] })
 		ann := pkix.Name{CommonName: "ann", Organization: []string{"devs"}}
 		login := func(cert *tls.Certificate) (string, bool) {
 			r := httptest.NewRequestWithContext(t.Context(), "GET", "/", nil)
@@ -241,6 +246,19 @@ func TestAClientCertificateIsGoodUntilItExpires(t *testing.T) {
 		time.Sleep(31 * time.Second) // less than verified certificates are remembered
 		if who, ok := login(short); ok {
 			t.Errorf("an expired certificate is still %q", who)
+		}
+		long := newCertificate(t, ca, ann, time.Hour)
+		if _, ok := login(long); !ok {
+			t.Error("a new certificate is not good")
+		}
+		revoked[long.Leaf] = true
+		if who, ok := login(long); ok {
+			t.Errorf("a revoked certificate is still %q", who)
+		}
+		clear(revoked)
+		authorities.Replace(pemOf(other))
+		if who, ok := login(long); ok {
+			t.Errorf("a certificate of an authority that is no longer trusted is still %q", who)
 		}
 	})
 }

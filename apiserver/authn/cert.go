@@ -3,12 +3,15 @@ package authn
 import (
 	"crypto/sha256"
 	"crypto/x509"
+	"errors"
 	"net/http"
 	"sync"
 	"time"
 
 	"k8s.io/apiserver/pkg/authentication/authenticator"
 	authx509 "k8s.io/apiserver/pkg/authentication/request/x509"
+
+	"skein.dev/skein/api/trust"
 )
 
 const (
@@ -16,13 +19,31 @@ const (
 	chainCacheTTL   = time.Minute
 )
 
-// Certificates authenticates client certificates signed by roots. It verifies a
-// certificate chain once a minute instead of for every request.
-func Certificates(roots *x509.CertPool) authenticator.Request {
-	opts := authx509.DefaultVerifyOptions()
-	opts.Roots = roots
-	return &certificates{next: authx509.New(opts, authx509.CommonNameUserConversion), cachedChains: map[[sha256.Size]byte]verifiedChain{}}
+// Certificates authenticates client certificates signed by the authorities in ca. It
+// verifies a certificate chain once a minute instead of for every request, and again when
+// the authorities change. isRevoked is asked at each request whether a certificate is no
+// longer good though its dates are; nil: none is.
+func Certificates(ca *trust.Bundle, isRevoked func(*x509.Certificate) bool) authenticator.Request {
+	if isRevoked == nil {
+		isRevoked = func(*x509.Certificate) bool { return false }
+	}
+	return &certificates{
+		ca: ca, next: authx509.NewDynamic(VerifyOptions(ca), authx509.CommonNameUserConversion), isRevoked: isRevoked,
+		cachedChains: map[[sha256.Size]byte]verifiedChain{},
+	}
 }
+
+// VerifyOptions returns a function that returns how a client certificate is verified that
+// one of the authorities in ca has to have signed.
+func VerifyOptions(ca *trust.Bundle) authx509.VerifyOptionFunc {
+	return func() (x509.VerifyOptions, bool) {
+		opts := authx509.DefaultVerifyOptions()
+		opts.Roots = ca.Pool()
+		return opts, opts.Roots != nil
+	}
+}
+
+var errRevoked = errors.New("the certificate is no longer good: its machine was removed")
 
 type verifiedChain struct {
 	response *authenticator.Response
@@ -30,9 +51,12 @@ type verifiedChain struct {
 }
 
 type certificates struct {
-	next authenticator.Request
+	ca        *trust.Bundle
+	next      authenticator.Request
+	isRevoked func(*x509.Certificate) bool
 
-	mu           sync.Mutex // guards the field below
+	mu           sync.Mutex // guards the fields below
+	verifiedBy   *x509.CertPool
 	cachedChains map[[sha256.Size]byte]verifiedChain
 }
 
@@ -41,6 +65,9 @@ func (c *certificates) AuthenticateRequest(r *http.Request) (*authenticator.Resp
 	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
 		return nil, false, nil
 	}
+	if c.isRevoked(r.TLS.PeerCertificates[0]) {
+		return nil, false, errRevoked
+	}
 	// The intermediates belong to the verified chain, so they belong to the key.
 	h := sha256.New()
 	for _, cert := range r.TLS.PeerCertificates {
@@ -48,8 +75,12 @@ func (c *certificates) AuthenticateRequest(r *http.Request) (*authenticator.Resp
 	}
 	var key [sha256.Size]byte
 	h.Sum(key[:0])
-	now := time.Now()
+	now, roots := time.Now(), c.ca.Pool()
 	c.mu.Lock()
+	if c.verifiedBy != roots { // an authority was added, or is no longer trusted
+		clear(c.cachedChains)
+		c.verifiedBy = roots
+	}
 	v, ok := c.cachedChains[key]
 	c.mu.Unlock()
 	if ok && now.Before(v.until) {
@@ -65,6 +96,9 @@ func (c *certificates) AuthenticateRequest(r *http.Request) (*authenticator.Resp
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.verifiedBy != roots {
+		return response, true, nil // they have changed meanwhile
+	}
 	if len(c.cachedChains) >= maxCachedChains {
 		clear(c.cachedChains)
 	}

@@ -9,6 +9,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"skein.dev/skein/api/peerid"
+	"skein.dev/skein/api/status"
 )
 
 // Namespaces returns the namespaces of a new cluster.
@@ -54,7 +57,7 @@ func First() (Access, error) {
 	}
 	a.ClusterRoles = append(a.ClusterRoles, theirs.ClusterRoles...)
 	a.ClusterRoleBindings = append(a.ClusterRoleBindings, theirs.ClusterRoleBindings...)
-	a.Roles, a.RoleBindings = theirs.Roles, theirs.RoleBindings
+	a.Roles, a.RoleBindings = append(a.Roles, theirs.Roles...), append(a.RoleBindings, theirs.RoleBindings...)
 	return a, nil
 }
 
@@ -97,6 +100,46 @@ func componentAccess() (a Access) {
 		newRule("", resourceNames("services", "pods", "nodes", "configmaps"), readVerbs()...), // the config map is kube-system/coredns
 		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),
 		record)
+	role("system:skein-ingress", userSubject("system:skein-ingress"),
+		newRule("", resourceNames("services", "nodes", "secrets", "pods"), readVerbs()...), // certificates are in Secrets
+		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),
+		newRule("networking.k8s.io", resourceNames("ingresses", "ingressclasses", "networkpolicies"), readVerbs()...),
+		record)
+	role("system:skein-ingress-status", accountSubjects("ingress-status-controller"),
+		newRule("", resourceNames("nodes", "services", "pods"), readVerbs()...),
+		newRule("networking.k8s.io", resourceNames("ingresses", "ingressclasses"), readVerbs()...),
+		newRule("networking.k8s.io", resourceNames("ingresses/status"), "patch"),
+		record)
+	// Upstream's goes by its cloud, which asks the nodes themselves where a service has pods.
+	role("system:skein-load-balancers", accountSubjects("service-controller"),
+		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),
+		newRule("networking.k8s.io", resourceNames("ingresses", "ingressclasses"), readVerbs()...),
+		newRule("mesh.skein.dev", resourceNames("addresspools"), readVerbs()...))
+	role("system:skein-announcer", userSubject("system:skein-announcer"),
+		newRule("", resourceNames("services", "nodes"), readVerbs()...),
+		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),
+		newRule("mesh.skein.dev", resourceNames("addresspools"), readVerbs()...),
+		record)
+	role("system:skein-policies", userSubject("system:skein-policies"),
+		newRule("", resourceNames("pods", "namespaces"), readVerbs()...),
+		newRule("networking.k8s.io", resourceNames("networkpolicies"), readVerbs()...),
+		record)
+	// What lists at an old resource version show, users may read anyway.
+	role("system:skein-past-revision", []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: "system:authenticated"}},
+		rbacv1.PolicyRule{NonResourceURLs: []string{"/mesh/v1/past-revision"}, Verbs: []string{"get"}})
+	workers := []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: peerid.WorkersGroup}}
+	role("system:skein-worker", workers, // what its components need beyond a node's own rights
+		newRule("", resourceNames("nodes", "namespaces"), readVerbs()...),
+		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),
+		newRule("networking.k8s.io", resourceNames("servicecidrs", "networkpolicies"), readVerbs()...),
+		rbacv1.PolicyRule{NonResourceURLs: []string{status.Path}, Verbs: []string{"get"}})
+	names := newRule("", resourceNames("configmaps"), readVerbs()...)
+	names.ResourceNames = []string{"coredns"} // users' own names and resolvers
+	a.Roles = append(a.Roles, &rbacv1.Role{ObjectMeta: defaultMeta(metav1.NamespaceSystem, "system:skein-worker"), Rules: []rbacv1.PolicyRule{names}})
+	a.RoleBindings = append(a.RoleBindings, &rbacv1.RoleBinding{
+		ObjectMeta: defaultMeta(metav1.NamespaceSystem, "system:skein-worker"), Subjects: workers,
+		RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: "system:skein-worker"},
+	})
 	// Who may read pods may see what they use, as with metrics-server.
 	reader := &rbacv1.ClusterRole{ObjectMeta: defaultMeta("", "system:aggregated-metrics-reader"), Rules: []rbacv1.PolicyRule{
 		newRule("metrics.k8s.io", resourceNames("pods", "nodes"), readVerbs()...),
@@ -112,7 +155,7 @@ func componentAccess() (a Access) {
 		newRule("", resourceNames("persistentvolumeclaims/status"), "patch"),
 		newRule("", resourceNames("nodes"), readVerbs()...),
 		newRule("storage.k8s.io", resourceNames("storageclasses", "csidrivers"), append(readVerbs(), "create")...),
-		newRule("storage.k8s.io", resourceNames("csistoragecapacities"), "get", "create", "update"),
+		newRule("storage.k8s.io", resourceNames("csistoragecapacities"), "get", "list", "create", "update", "delete"),
 		newRule("snapshot.storage.k8s.io", resourceNames("volumesnapshots", "volumesnapshotclasses"), "get"),
 		newRule("snapshot.storage.k8s.io", resourceNames("volumesnapshotcontents"), append(readVerbs(), "update")...),
 		newRule("snapshot.storage.k8s.io", resourceNames("volumesnapshotcontents/status"), "update"),

@@ -36,9 +36,9 @@ func Ingress() registry.Kind {
 				return nil
 			}
 			if _, ok := i.Annotations[ingressClassKey]; ok && i.Spec.IngressClassName == nil {
-				return []string{notServed, fmt.Sprintf("annotation %q is deprecated, please use 'spec.ingressClassName' instead", ingressClassKey)}
+				return []string{fmt.Sprintf("annotation %q is deprecated, please use 'spec.ingressClassName' instead", ingressClassKey)}
 			}
-			return []string{notServed}
+			return nil
 		},
 	}, rules[*networkingv1.Ingress]{
 		validateUpdate: validation.IngressStatusUpdate,
@@ -53,11 +53,6 @@ func Ingress() registry.Kind {
 	})
 	return k
 }
-
-// notServed is the warning on creation: the cluster has no ingress controller
-// of its own.
-const notServed = "ingresses are stored but not served by the cluster itself: " +
-	"they need an ingress controller, such as Traefik or ingress-nginx"
 
 func ingressRow(i *networkingv1.Ingress) []any {
 	var hosts, addresses []string

@@ -21,17 +21,10 @@ func NetworkPolicy() registry.Kind {
 	k.Default = typedDefault(defaulting.NetworkPolicy)
 	setGenerationStrategy(&k, rules[*networkingv1.NetworkPolicy]{
 		validate: validation.NetworkPolicy, validateUpdate: validation.NetworkPolicyUpdate,
-		warn: func(n, _ *networkingv1.NetworkPolicy) []string {
-			return append([]string{notEnforced}, warnCIDRs(n)...)
-		},
+		warn: func(n, _ *networkingv1.NetworkPolicy) []string { return warnCIDRs(n) },
 	}, "Spec")
 	return k
 }
-
-// notEnforced is the warning on every write: the cluster's own pod network does
-// not enforce policies.
-const notEnforced = "network policies are stored but not enforced by the cluster's own pod network: " +
-	"all pods can reach each other unless another network add-on enforces them"
 
 // warnCIDRs warns of CIDRs with bits beyond their mask and other
 // non-canonical forms.

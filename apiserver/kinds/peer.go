@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/hex"
 	"net/netip"
+	"slices"
 	"strings"
 
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
@@ -50,8 +51,8 @@ func Peer() registry.Kind {
 }
 
 func validatePeer(s *meshv1.PeerSpec, path *field.Path) (errs field.ErrorList) {
-	if s.Class != meshv1.Full {
-		errs = append(errs, field.NotSupported(path.Child("class"), s.Class, []meshv1.Class{meshv1.Full}))
+	if classes := []meshv1.Class{meshv1.Full, meshv1.Worker}; !slices.Contains(classes, s.Class) {
+		errs = append(errs, field.NotSupported(path.Child("class"), s.Class, classes))
 	}
 	if len(s.Addresses) == 0 {
 		errs = append(errs, field.Required(path.Child("addresses"), "a peer must be reachable"))

@@ -85,11 +85,8 @@ func nodePortsWithin(ports, before []corev1.ServicePort) bool {
 	return true
 }
 
-func warnService(s, old *corev1.Service) []string {
+func warnService(s, _ *corev1.Service) []string {
 	var w []string
-	if wantsBalancer(s) && (old == nil || !wantsBalancer(old)) {
-		w = append(w, noBalancer)
-	}
 	spec, path := &s.Spec, field.NewPath("spec")
 	if _, ok := s.Annotations[corev1.DeprecatedAnnotationTopologyAwareHints]; ok {
 		w = append(w, fmt.Sprintf("annotation %s is deprecated, please use %s instead",
@@ -132,15 +129,4 @@ func warnService(s, old *corev1.Service) []string {
 		w = append(w, fmt.Sprintf("spec.trafficDistribution: %q is deprecated; use %q", *d, corev1.ServiceTrafficDistributionPreferSameZone))
 	}
 	return w
-}
-
-// noBalancer is the warning for services of type LoadBalancer: the cluster has
-// no load balancer of its own.
-const noBalancer = "load balancers get no address from the cluster itself: " +
-	"until an add-on such as MetalLB gives one, the service is reached at its node ports"
-
-// wantsBalancer reports whether the service waits for a load balancer without
-// naming a class. A service with a class is for a known add-on.
-func wantsBalancer(s *corev1.Service) bool {
-	return s.Spec.Type == corev1.ServiceTypeLoadBalancer && s.Spec.LoadBalancerClass == nil && len(s.Status.LoadBalancer.Ingress) == 0
 }

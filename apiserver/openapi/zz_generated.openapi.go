@@ -736,6 +736,9 @@ func GetOpenAPIDefinitions(ref common.ReferenceCallback) map[string]common.OpenA
 		v1beta1.NodeMetricsList{}.OpenAPIModelName():                                 schema_pkg_apis_metrics_v1beta1_NodeMetricsList(ref),
 		v1beta1.PodMetrics{}.OpenAPIModelName():                                      schema_pkg_apis_metrics_v1beta1_PodMetrics(ref),
 		v1beta1.PodMetricsList{}.OpenAPIModelName():                                  schema_pkg_apis_metrics_v1beta1_PodMetricsList(ref),
+		v1alpha1.AddressPool{}.OpenAPIModelName():                                    schema_skein_api_mesh_v1alpha1_AddressPool(ref),
+		v1alpha1.AddressPoolList{}.OpenAPIModelName():                                schema_skein_api_mesh_v1alpha1_AddressPoolList(ref),
+		v1alpha1.AddressPoolSpec{}.OpenAPIModelName():                                schema_skein_api_mesh_v1alpha1_AddressPoolSpec(ref),
 		v1alpha1.Peer{}.OpenAPIModelName():                                           schema_skein_api_mesh_v1alpha1_Peer(ref),
 		v1alpha1.PeerList{}.OpenAPIModelName():                                       schema_skein_api_mesh_v1alpha1_PeerList(ref),
 		v1alpha1.PeerSpec{}.OpenAPIModelName():                                       schema_skein_api_mesh_v1alpha1_PeerSpec(ref),
@@ -36727,6 +36730,170 @@ func schema_pkg_apis_metrics_v1beta1_PodMetricsList(ref common.ReferenceCallback
 	}
 }
 
+func schema_skein_api_mesh_v1alpha1_AddressPool(ref common.ReferenceCallback) common.OpenAPIDefinition {
+	return common.OpenAPIDefinition{
+		Schema: spec.Schema{
+			SchemaProps: spec.SchemaProps{
+				Description: "AddressPool has addresses that Services of type LoadBalancer get, and at which peers answer clients outside of the cluster.",
+				Type:        []string{"object"},
+				Properties: map[string]spec.Schema{
+					"kind": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Kind is a string value representing the REST resource this object represents. Servers may infer this from the endpoint the client submits requests to. Cannot be updated. In CamelCase. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#types-kinds",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"apiVersion": {
+						SchemaProps: spec.SchemaProps{
+							Description: "APIVersion defines the versioned schema of this representation of an object. Servers should convert recognized schemas to the latest internal value, and may reject unrecognized values. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#resources",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"metadata": {
+						SchemaProps: spec.SchemaProps{
+							Default: map[string]interface{}{},
+							Ref:     ref(metav1.ObjectMeta{}.OpenAPIModelName()),
+						},
+					},
+					"spec": {
+						SchemaProps: spec.SchemaProps{
+							Default: map[string]interface{}{},
+							Ref:     ref(v1alpha1.AddressPoolSpec{}.OpenAPIModelName()),
+						},
+					},
+				},
+				Required: []string{"spec"},
+			},
+		},
+		Dependencies: []string{
+			metav1.ObjectMeta{}.OpenAPIModelName(), v1alpha1.AddressPoolSpec{}.OpenAPIModelName()},
+	}
+}
+
+func schema_skein_api_mesh_v1alpha1_AddressPoolList(ref common.ReferenceCallback) common.OpenAPIDefinition {
+	return common.OpenAPIDefinition{
+		Schema: spec.Schema{
+			SchemaProps: spec.SchemaProps{
+				Description: "AddressPoolList is a list of pools.",
+				Type:        []string{"object"},
+				Properties: map[string]spec.Schema{
+					"kind": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Kind is a string value representing the REST resource this object represents. Servers may infer this from the endpoint the client submits requests to. Cannot be updated. In CamelCase. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#types-kinds",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"apiVersion": {
+						SchemaProps: spec.SchemaProps{
+							Description: "APIVersion defines the versioned schema of this representation of an object. Servers should convert recognized schemas to the latest internal value, and may reject unrecognized values. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#resources",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"metadata": {
+						SchemaProps: spec.SchemaProps{
+							Default: map[string]interface{}{},
+							Ref:     ref(metav1.ListMeta{}.OpenAPIModelName()),
+						},
+					},
+					"items": {
+						SchemaProps: spec.SchemaProps{
+							Type: []string{"array"},
+							Items: &spec.SchemaOrArray{
+								Schema: &spec.Schema{
+									SchemaProps: spec.SchemaProps{
+										Ref: ref(v1alpha1.AddressPool{}.OpenAPIModelName()),
+									},
+								},
+							},
+						},
+					},
+				},
+				Required: []string{"items"},
+			},
+		},
+		Dependencies: []string{
+			metav1.ListMeta{}.OpenAPIModelName(), v1alpha1.AddressPool{}.OpenAPIModelName()},
+	}
+}
+
+func schema_skein_api_mesh_v1alpha1_AddressPoolSpec(ref common.ReferenceCallback) common.OpenAPIDefinition {
+	return common.OpenAPIDefinition{
+		Schema: spec.Schema{
+			SchemaProps: spec.SchemaProps{
+				Description: "AddressPoolSpec says which addresses there are, and for whom.",
+				Type:        []string{"object"},
+				Properties: map[string]spec.Schema{
+					"addresses": {
+						VendorExtensible: spec.VendorExtensible{
+							Extensions: spec.Extensions{
+								"x-kubernetes-list-type": "set",
+							},
+						},
+						SchemaProps: spec.SchemaProps{
+							Description: "Addresses are prefixes like 192.0.2.64/28 and ranges like 192.0.2.10-192.0.2.20, of IPv4 and IPv6. No machine may have one of them.",
+							Type:        []string{"array"},
+							Items: &spec.SchemaOrArray{
+								Schema: &spec.Schema{
+									SchemaProps: spec.SchemaProps{
+										Type:   []string{"string"},
+										Format: "",
+									},
+								},
+							},
+						},
+					},
+					"autoAssign": {
+						SchemaProps: spec.SchemaProps{
+							Description: "AutoAssign gives addresses of the pool also to Services that do not name it. Default: true.",
+							Type:        []string{"boolean"},
+							Format:      "",
+						},
+					},
+					"namespaces": {
+						VendorExtensible: spec.VendorExtensible{
+							Extensions: spec.Extensions{
+								"x-kubernetes-list-type": "set",
+							},
+						},
+						SchemaProps: spec.SchemaProps{
+							Description: "Namespaces are those whose Services may have addresses of the pool; empty: all.",
+							Type:        []string{"array"},
+							Items: &spec.SchemaOrArray{
+								Schema: &spec.Schema{
+									SchemaProps: spec.SchemaProps{
+										Type:   []string{"string"},
+										Format: "",
+									},
+								},
+							},
+						},
+					},
+					"nodeSelector": {
+						SchemaProps: spec.SchemaProps{
+							Description: "NodeSelector has labels of the machines that may answer for the addresses, if not all are in their network.",
+							Type:        []string{"object"},
+							AdditionalProperties: &spec.SchemaOrBool{
+								Allows: true,
+								Schema: &spec.Schema{
+									SchemaProps: spec.SchemaProps{
+										Type:   []string{"string"},
+										Format: "",
+									},
+								},
+							},
+						},
+					},
+				},
+				Required: []string{"addresses"},
+			},
+		},
+	}
+}
+
 func schema_skein_api_mesh_v1alpha1_Peer(ref common.ReferenceCallback) common.OpenAPIDefinition {
 	return common.OpenAPIDefinition{
 		Schema: spec.Schema{
@@ -36821,12 +36988,12 @@ func schema_skein_api_mesh_v1alpha1_PeerSpec(ref common.ReferenceCallback) commo
 	return common.OpenAPIDefinition{
 		Schema: spec.Schema{
 			SchemaProps: spec.SchemaProps{
-				Description: "PeerSpec is what the mesh must know to reach and to trust a peer.",
+				Description: "PeerSpec holds the address, the key and the roles of a peer.",
 				Type:        []string{"object"},
 				Properties: map[string]spec.Schema{
 					"serverID": {
 						SchemaProps: spec.SchemaProps{
-							Description: "ServerID is the raft server id of the peer's data directory.",
+							Description: "ServerID is the raft server id of the peer's data directory; a worker's is in no raft configuration.",
 							Default:     "",
 							Type:        []string{"string"},
 							Format:      "",
@@ -36834,7 +37001,7 @@ func schema_skein_api_mesh_v1alpha1_PeerSpec(ref common.ReferenceCallback) commo
 					},
 					"class": {
 						SchemaProps: spec.SchemaProps{
-							Description: "Class is Full for a peer with a replica.",
+							Description: "Class is Full for a peer with a replica, Worker for one without.",
 							Default:     "",
 							Type:        []string{"string"},
 							Format:      "",
@@ -36864,7 +37031,7 @@ func schema_skein_api_mesh_v1alpha1_PeerSpec(ref common.ReferenceCallback) commo
 					},
 					"fingerprint": {
 						SchemaProps: spec.SchemaProps{
-							Description: "Fingerprint is the hex SHA-256 of the public key (SPKI) of the peer's certificate.",
+							Description: "Fingerprint is the hex SHA-256 of the public key (SPKI) of the peer's certificate, or of the worker's two.",
 							Default:     "",
 							Type:        []string{"string"},
 							Format:      "",

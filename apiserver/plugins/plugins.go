@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 
@@ -60,6 +61,8 @@ type Config struct {
 	Authorizer authorizer.Authorizer
 	RBAC       *authz.RBAC
 	Version    compatibility.EffectiveVersion
+	// PodCIDRs are the cluster's ranges for pods.
+	PodCIDRs []netip.Prefix
 }
 
 // builder makes the plugins of upstream's.
@@ -94,6 +97,7 @@ func New(ctx context.Context, c Config) (admission.Interface, error) {
 	rationed.always = files[quotaPlugin] != nil // it may limit what no quota names
 	chosen := []admission.Interface{admit.Chain(admit.Config{
 		Reader: c.Objects, Authorizer: c.Authorizer, RBAC: c.RBAC, Resource: b.resourceOf, PodSecurity: security, Plugins: plugins,
+		PodCIDRs: c.PodCIDRs,
 	})}
 	for _, p := range []struct {
 		name string

@@ -18,6 +18,8 @@ import (
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	genericregistry "k8s.io/apiserver/pkg/registry/generic/registry"
 	"k8s.io/apiserver/pkg/registry/rest"
+
+	"skein.dev/skein/api/trust"
 )
 
 // Pods serves the subresources of pods.
@@ -26,8 +28,10 @@ type Pods struct {
 	// Node returns a node from the replica, nil if it does not exist.
 	Node func(name string) *corev1.Node
 	// TLS configures connections to kubelets, and Port overrides the port that
-	// their nodes report. With a nil TLS kubelets cannot be reached.
+	// their nodes report. With a nil TLS kubelets cannot be reached. CA signs their
+	// certificates; nil: the authorities in TLS do.
 	TLS  *tls.Config
+	CA   *trust.Bundle
 	Port int32
 	// Authorizer authorizes streams that begin with a GET request.
 	Authorizer authorizer.Authorizer
@@ -48,8 +52,13 @@ func (p *Pods) Storages() map[string]rest.Storage {
 	}
 }
 
+// getPod returns a pod for a request that its kubelet will answer. Without a quorum the pod
+// does as this replica last had it: the kubelet knows by itself which containers run.
 func (p *Pods) getPod(ctx context.Context, name string) (*corev1.Pod, error) {
 	obj, err := p.Store.Get(ctx, name, &metav1.GetOptions{})
+	if apierrors.IsServiceUnavailable(err) {
+		obj, err = p.Store.Get(ctx, name, &metav1.GetOptions{ResourceVersion: "0"})
+	}
 	if err != nil {
 		return nil, err
 	}

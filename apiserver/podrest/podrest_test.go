@@ -18,6 +18,7 @@ import (
 	genericregistry "k8s.io/apiserver/pkg/registry/generic/registry"
 	genericrest "k8s.io/apiserver/pkg/registry/generic/rest"
 	"k8s.io/apiserver/pkg/registry/rest"
+	"k8s.io/apiserver/pkg/storage"
 
 	"skein.dev/skein/apiserver/kinds"
 	"skein.dev/skein/apiserver/podrest"
@@ -290,5 +291,31 @@ func TestAServiceIsProxiedToItsPodsAlone(t *testing.T) {
 		if (err == nil) != row.proxied {
 			t.Errorf("%s: got %v, want it proxied: %t", row.rule, err, row.proxied)
 		}
+	}
+}
+
+// withoutQuorum is the storage of a peer that is cut off.
+type withoutQuorum struct{ storage.Interface }
+
+// Get implements [storage.Interface].
+func (s withoutQuorum) Get(ctx context.Context, key string, o storage.GetOptions, into runtime.Object) error {
+	if o.ResourceVersion != "0" {
+		return apierrors.NewServiceUnavailable("no quorum")
+	}
+	return s.Interface.Get(ctx, key, o, into)
+}
+
+func TestLogsAreReadWithoutAQuorum(t *testing.T) {
+	c := newCluster(t, pod())
+	c.pods.Storage.Storage = withoutQuorum{c.pods.Storage.Storage}
+	pods := &podrest.Pods{Store: c.pods, TLS: &tls.Config{}, Node: func(string) *corev1.Node {
+		return &corev1.Node{Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "10.0.0.1"}}}}
+	}}
+	got, err := pods.Storages()["pods/log"].(rest.GetterWithOptions).Get(in(t), "p", &corev1.PodLogOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if at := got.(*genericrest.LocationStreamer).Location.String(); at != "https://10.0.0.1:10250/containerLogs/n/p/c" {
+		t.Errorf("the log is read at %s", at)
 	}
 }

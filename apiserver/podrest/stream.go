@@ -183,8 +183,12 @@ func (p *Pods) newKubeletHandler(u *url.URL, upgrade bool, r rest.Responder) htt
 }
 
 func (p *Pods) newKubeletTransport() http.RoundTripper {
+	own := p.TLS.Clone()
+	if p.CA != nil {
+		own.RootCAs = p.CA.Pool()
+	}
 	return &http.Transport{
-		TLSClientConfig:     p.TLS.Clone(),
+		TLSClientConfig:     own,
 		DialContext:         (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}).DialContext,
 		TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true, DisableKeepAlives: true,
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"k8s.io/apiserver/pkg/storage/value"
 	aestransformer "k8s.io/apiserver/pkg/storage/value/encrypt/aes"
@@ -30,9 +31,16 @@ const sealKeysKey = "/skein/sealing-keys"
 // Sealer encrypts Secrets, and the keys of tokens, with the mesh's own keys. It
 // implements value.Transformer, and http.Handler at sealkey.Path.
 type Sealer struct {
-	store              store.Store
-	keyring            []Key
-	keyringTransformer value.Transformer // of the keyring's keys alone
+	store   store.Store
+	further []string // keys of the store that have sealed values beside those of Secrets
+	keyring atomic.Pointer[keyringKeys]
+}
+
+// keyringKeys are the keys that all full peers have on their own disks.
+type keyringKeys struct {
+	value.Transformer
+
+	keys []Key
 }
 
 // openedKeys are the keys as one state of the store has them.
@@ -44,9 +52,20 @@ type openedKeys struct {
 
 var _ value.Transformer = (*Sealer)(nil)
 
-func newSealer(s store.Store, keyring []Key) (*Sealer, error) {
-	t, err := newKeyTransformer(keyring)
-	return &Sealer{store: s, keyring: keyring, keyringTransformer: t}, err
+func newSealer(s store.Store, keyring []Key, further []string) (*Sealer, error) {
+	out := &Sealer{store: s, further: further}
+	return out, out.SetKeyring(keyring)
+}
+
+// SetKeyring replaces the keyring's keys. All peers must have a new key before it is the
+// first one anywhere.
+func (s *Sealer) SetKeyring(keys []Key) error {
+	t, err := newKeyTransformer(keys)
+	if err != nil {
+		return err
+	}
+	s.keyring.Store(&keyringKeys{t, keys})
+	return nil
 }
 
 // newKeyTransformer seals with the first key and opens with all.
@@ -72,7 +91,7 @@ func newKeyTransformer(all []Key) (value.Transformer, error) {
 func (s *Sealer) sealingKeysIn(ctx context.Context, view store.View) (*openedKeys, error) {
 	e := view.Get(sealKeysKey)
 	if e == nil {
-		return &openedKeys{Transformer: s.keyringTransformer}, nil
+		return &openedKeys{Transformer: s.keyring.Load()}, nil
 	}
 	got, err := e.Decoded(func(e *store.KeyValue) (any, error) { return s.unsealKeys(ctx, e.Value) })
 	if err != nil {
@@ -86,7 +105,7 @@ func (s *Sealer) sealingKeysIn(ctx context.Context, view store.View) (*openedKey
 }
 
 func (s *Sealer) unsealKeys(ctx context.Context, raw []byte) (*openedKeys, error) {
-	raw, _, err := s.keyringTransformer.TransformFromStorage(ctx, raw, value.DefaultContext(sealKeysKey))
+	raw, _, err := s.keyring.Load().TransformFromStorage(ctx, raw, value.DefaultContext(sealKeysKey))
 	if err != nil {
 		return nil, fmt.Errorf("open sealing keys: %w", err)
 	}
@@ -98,7 +117,7 @@ func (s *Sealer) unsealKeys(ctx context.Context, raw []byte) (*openedKeys, error
 	for _, k := range o.stored {
 		all = append(all, Key{ID: k.ID, Key: k.Key})
 	}
-	o.Transformer, err = newKeyTransformer(append(all, s.keyring...))
+	o.Transformer, err = newKeyTransformer(append(all, s.keyring.Load().keys...))
 	return o, err
 }
 

@@ -53,7 +53,7 @@ func (s *Sealer) rotateKey(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("encode sealing keys: %w", err)
 		}
-		if raw, err = s.keyringTransformer.TransformToStorage(ctx, raw, value.DefaultContext(sealKeysKey)); err != nil {
+		if raw, err = s.keyring.Load().TransformToStorage(ctx, raw, value.DefaultContext(sealKeysKey)); err != nil {
 			return fmt.Errorf("seal sealing keys: %w", err)
 		}
 		if held, err := s.compareAndPut(ctx, view, sealKeysKey, raw); err != nil || held {
@@ -80,8 +80,10 @@ func (s *Sealer) sealedValues(view store.View) iter.Seq[*store.KeyValue] {
 				return
 			}
 		}
-		if e := view.Get(TokenKeysKey); e != nil {
-			yield(e)
+		for _, key := range s.further {
+			if e := view.Get(key); e != nil && !yield(e) {
+				return
+			}
 		}
 	}
 }
@@ -125,7 +127,7 @@ func (s *Sealer) listKeys(ctx context.Context) (sealkey.List, error) {
 	for _, k := range o.stored {
 		out.Keys = append(out.Keys, sealkey.Key{ID: k.ID, Created: &k.Created})
 	}
-	for _, k := range s.keyring {
+	for _, k := range s.keyring.Load().keys {
 		out.Keys = append(out.Keys, sealkey.Key{ID: k.ID})
 	}
 	out.Keys[0].Seals = true

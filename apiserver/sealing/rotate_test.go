@@ -9,9 +9,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apiserver/pkg/storage/value"
 	"k8s.io/client-go/kubernetes"
 
 	"skein.dev/skein/api/sealkey"
+	"skein.dev/skein/api/store"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/servertest"
 )
@@ -29,10 +31,12 @@ func sealKeys(t *testing.T, c *kubernetes.Clientset, verb string) (list sealkey.
 }
 
 func TestANewSealingKeyTakesOverEverything(t *testing.T) {
-	f := servertest.Start(t)
+	const ofOthers = "/skein/of-others" // as the daemon has some
+	further := func(c *apiserver.Config) { c.SealedKeys = []string{ofOthers} }
+	f := servertest.Start(t, further)
 	// Another peer has the same store and keyring; one that joins later too.
 	same := func(c *apiserver.Config) { c.Store, c.ServiceAccountKey = f.Store, f.Key }
-	other := servertest.Start(t, same)
+	other := servertest.Start(t, same, further)
 	c, far := f.Admin, other.Admin
 	secret := func(by *kubernetes.Clientset, name string) {
 		t.Helper()
@@ -60,9 +64,16 @@ func TestANewSealingKeyTakesOverEverything(t *testing.T) {
 	if _, err := servertest.TokenKeys(t, c, "POST", ""); err != nil { // those are sealed as well
 		t.Fatal(err)
 	}
+	sealed, err := f.Sealer().TransformToStorage(t.Context(), []byte("x"), value.DefaultContext(ofOthers))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := f.Store.Propose(t.Context(), store.Txn{Ops: []store.Op{{Key: ofOthers, Value: sealed}}}); err != nil {
+		t.Fatal(err)
+	}
 	list, err := sealKeys(t, c, "GET")
-	if err != nil || len(list.Keys) != 1 || !list.Keys[0].Seals || list.Keys[0].Created != nil || list.Keys[0].Values != 21 {
-		t.Fatalf("at first: %+v, %v; want the keyring's key alone, with 21 values", list, err)
+	if err != nil || len(list.Keys) != 1 || !list.Keys[0].Seals || list.Keys[0].Created != nil || list.Keys[0].Values != 22 {
+		t.Fatalf("at first: %+v, %v; want the keyring's key alone, with 22 values", list, err)
 	}
 	first := list.Keys[0].ID
 	watch, err := far.CoreV1().Secrets("default").Watch(t.Context(), metav1.ListOptions{})
@@ -73,11 +84,11 @@ func TestANewSealingKeyTakesOverEverything(t *testing.T) {
 	if list, err = sealKeys(t, c, "POST"); err != nil {
 		t.Fatal(err)
 	}
-	if len(list.Keys) != 2 || list.Keys[0].Created == nil || list.Keys[0].Values != 21 || list.Keys[1].ID != first || list.Keys[1].Values != 0 {
-		t.Fatalf("after a rotation: %+v; want all 21 values under a new key", list)
+	if len(list.Keys) != 2 || list.Keys[0].Created == nil || list.Keys[0].Values != 22 || list.Keys[1].ID != first || list.Keys[1].Values != 0 {
+		t.Fatalf("after a rotation: %+v; want all 22 values under a new key", list)
 	}
 	secret(far, "new")
-	for _, key := range []string{"/registry/core/secrets/default/old-7", "/registry/core/secrets/default/new", "/skein/token-keys"} {
+	for _, key := range []string{"/registry/core/secrets/default/old-7", "/registry/core/secrets/default/new", "/skein/token-keys", ofOthers} {
 		if got := under(key); got != list.Keys[0].ID {
 			t.Errorf("%s is under key %s, want %s", key, got, list.Keys[0].ID)
 		}
@@ -100,7 +111,7 @@ func TestANewSealingKeyTakesOverEverything(t *testing.T) {
 			t.Errorf("%s: keys of tokens: %v", name, err)
 		}
 	}
-	if list, err = sealKeys(t, far, "POST"); err != nil || len(list.Keys) != 3 || list.Keys[0].Values != 22 {
+	if list, err = sealKeys(t, far, "POST"); err != nil || len(list.Keys) != 3 || list.Keys[0].Values != 23 {
 		t.Fatalf("after another on another peer: %+v, %v", list, err)
 	}
 	before := f.Store.Local().Revision()

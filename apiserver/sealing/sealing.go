@@ -26,6 +26,9 @@ type Config struct {
 	// there is none.
 	File  string
 	Files *reload.Files
+	// SealedKeys are further keys of the store whose values the Sealer encrypts; a new
+	// key seals them anew.
+	SealedKeys []string
 	// Peer names this server in the metrics of key services.
 	Peer string
 }
@@ -46,7 +49,7 @@ func New(ctx context.Context, c Config) (*Sealing, error) {
 		}
 	}
 	if len(c.Keys) > 0 {
-		s.sealer, err = newSealer(c.Store, c.Keys)
+		s.sealer, err = newSealer(c.Store, c.Keys, append([]string{TokenKeysKey}, c.SealedKeys...))
 	}
 	return s, err
 }

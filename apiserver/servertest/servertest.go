@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/kinds"
 	"skein.dev/skein/apiserver/storage/memstore"
@@ -72,7 +73,7 @@ func startSigned(tb testing.TB, ca *Authority, change ...func(*apiserver.Config)
 	s.Addr = ln.Addr().String()
 	cfg := apiserver.Config{
 		Peer: "a", Store: s.Store, Kinds: kinds.All(), Listener: ln,
-		TLS: &tls.Config{Certificates: []tls.Certificate{ca.Certificate(tb, "")}}, ClientCAs: s.CA.Pool(),
+		TLS: &tls.Config{Certificates: []tls.Certificate{ca.Certificate(tb, "")}}, ClientCA: trust.New(s.CA.PEM),
 		ServiceAccountKey: s.Key,
 		Sealing:           []apiserver.SealingKey{{ID: "k1", Key: make([]byte, 32)}},
 		ServiceCIDRs:      []netip.Prefix{netip.MustParsePrefix("10.96.0.0/24")},

@@ -94,6 +94,7 @@ func StoreError(err error) error {
 const (
 	causeSilent metav1.CauseType = "PeerDoesNotAnswer"
 	causeFull   metav1.CauseType = "DiskFull"
+	causeFailed metav1.CauseType = "DiskFails"
 )
 
 // outageError returns the status of a request that no quorum could serve. Its
@@ -105,6 +106,9 @@ func outageError(code int32, reason metav1.StatusReason, kind, err error) error 
 		st.Message, st.Details = o.Error(), &metav1.StatusDetails{}
 		for _, peer := range o.Unreachable {
 			st.Details.Causes = append(st.Details.Causes, metav1.StatusCause{Type: causeSilent, Message: peer})
+		}
+		for _, peer := range o.DiskFailed {
+			st.Details.Causes = append(st.Details.Causes, metav1.StatusCause{Type: causeFailed, Message: peer})
 		}
 		for _, peer := range o.DiskFull {
 			st.Details.Causes = append(st.Details.Causes, metav1.StatusCause{Type: causeFull, Message: peer})

@@ -12,13 +12,31 @@ import (
 	"k8s.io/apiserver/pkg/authentication/request/headerrequest"
 
 	"skein.dev/skein/apiserver/bootstrap"
+	"skein.dev/skein/apiserver/retry"
 )
+
+// MaintainAuthConfig publishes the authorities of clients and front proxies again when
+// they change, until ctx ends.
+func (k *Keeper) MaintainAuthConfig(ctx context.Context) error {
+	for {
+		clients, proxies := k.cfg.ClientCA.Changed(), k.cfg.FrontProxyCA.Changed() // before reading, so that nothing is missed
+		if retry.UntilDone(ctx, k.cfg.Log, "publish the authorities of clients", k.publishAuthConfig) != nil {
+			return nil //nolint:nilerr // ctx has ended
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-clients:
+		case <-proxies:
+		}
+	}
+}
 
 // publishAuthConfig tells other API servers how to authenticate requests: whom the
 // cluster's clients are signed by, and by which certificate and headers they
 // know what this server passes on. An older cluster's word is brought up to date.
 func (k *Keeper) publishAuthConfig(ctx context.Context) error {
-	if len(k.cfg.ClientCAPEM) == 0 || k.cfg.Objects.Resource("/configmaps") == nil {
+	if k.cfg.ClientCA == nil || k.cfg.Objects.Resource("/configmaps") == nil {
 		return nil
 	}
 	want, err := k.authConfig()
@@ -52,11 +70,11 @@ func (k *Keeper) publishAuthConfig(ctx context.Context) error {
 }
 
 func (k *Keeper) authConfig() (map[string]string, error) {
-	out := map[string]string{"client-ca-file": string(k.cfg.ClientCAPEM)}
-	if len(k.cfg.FrontProxyCAPEM) == 0 {
+	out := map[string]string{"client-ca-file": string(k.cfg.ClientCA.PEM())}
+	if k.cfg.FrontProxyCA == nil {
 		return out, nil
 	}
-	out["requestheader-client-ca-file"] = string(k.cfg.FrontProxyCAPEM)
+	out["requestheader-client-ca-file"] = string(k.cfg.FrontProxyCA.PEM())
 	c := k.cfg.RequestHeaders
 	for key, values := range map[string]headerrequest.StringSliceProvider{
 		"requestheader-allowed-names": c.AllowedClientNames, "requestheader-username-headers": c.UsernameHeaders,

@@ -8,19 +8,21 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/apiserver/admit"
 	"skein.dev/skein/apiserver/objects"
 )
 
 const (
-	serviceCIDRs = networkingv1.GroupName + "/servicecidrs"
+	serviceCIDRs   = networkingv1.GroupName + "/servicecidrs"
+	ingressClasses = networkingv1.GroupName + "/ingressclasses"
 	// serviceCIDRFinalizer is taken away by the controller of ServiceCIDRs.
 	serviceCIDRFinalizer = "networking.k8s.io/service-cidr-finalizer"
 )
 
 // createDefaults creates the objects that upstream's server creates so that
 // users find what holds without them: the priorities of system pods and the
-// range of services.
+// range of services. So is the class of Ingresses that the peers serve.
 func (k *Keeper) createDefaults(ctx context.Context) error {
 	for _, class := range admit.SystemPriorities() {
 		if k.cfg.Objects.Exists(schedulingv1.GroupName+"/priorityclasses", "", class.Name) {
@@ -31,7 +33,22 @@ func (k *Keeper) createDefaults(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := k.createIngressClass(ctx); err != nil {
+		return err
+	}
 	return k.createServiceCIDR(ctx)
+}
+
+// createIngressClass creates the class that charts and people look for. It is not the default one:
+// then other controllers would no longer find Ingresses without a class.
+func (k *Keeper) createIngressClass(ctx context.Context) error {
+	if k.cfg.Objects.Resource(ingressClasses) == nil || k.cfg.Objects.Exists(ingressClasses, "", ingressclass.Name) {
+		return nil
+	}
+	_, err := k.client.NetworkingV1().IngressClasses().Create(ctx, &networkingv1.IngressClass{
+		ObjectMeta: metav1.ObjectMeta{Name: ingressclass.Name}, Spec: networkingv1.IngressClassSpec{Controller: ingressclass.Controller},
+	}, metav1.CreateOptions{})
+	return ignoreExisting(err)
 }
 
 func (k *Keeper) createServiceCIDR(ctx context.Context) error {

@@ -19,4 +19,8 @@ func TestANewClusterHasTheUsualObjects(t *testing.T) {
 	if err != nil || class.Value != 2000001000 {
 		t.Errorf("the highest priority is %v (%v)", class, err)
 	}
+	served, err := c.NetworkingV1().IngressClasses().Get(t.Context(), "skein", metav1.GetOptions{})
+	if err != nil || served.Spec.Controller != "skein.dev/ingress" || len(served.Annotations) > 0 {
+		t.Errorf("the class of the peers' Ingresses is %v (%v)", served, err)
+	}
 }

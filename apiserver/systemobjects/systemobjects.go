@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver/alloc"
 	"skein.dev/skein/apiserver/bootstrap"
 	"skein.dev/skein/apiserver/objects"
@@ -40,11 +41,11 @@ type Config struct {
 	EndpointsChanged func() <-chan struct{}
 	DNS              DNS
 	Metrics          []MetricsService
-	// ClientCAPEM, FrontProxyCAPEM and RequestHeaders tell other API servers how to
-	// authenticate requests; all may be empty.
-	ClientCAPEM, FrontProxyCAPEM []byte
-	RequestHeaders               *authenticatorfactory.RequestHeaderConfig
-	Log                          *slog.Logger
+	// ClientCA, FrontProxyCA and RequestHeaders tell other API servers how to
+	// authenticate requests; all may be nil.
+	ClientCA, FrontProxyCA *trust.Bundle
+	RequestHeaders         *authenticatorfactory.RequestHeaderConfig
+	Log                    *slog.Logger
 }
 
 // Keeper creates the objects and keeps them up to date.

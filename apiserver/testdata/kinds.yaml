@@ -387,3 +387,8 @@ spec:
   nodeName: node
   nodeUID: 12345678-1234-1234-1234-123456789014
   stubPKCS10Request: MIG6MGICAQAwADBZMBMGByqGSM49AgEGCCqGSM49AwEHA0IABGWx3hHIV3MwV914JjdShghlaD1uiljM7mjbaFNTkKpJwc00Qd9XXHnYHApyKGhtreszz+MT185LkdPat1Imz6egADAKBggqhkjOPQQDAgNIADBFAiAKEu/9LtjyriDNT6wxCIJaaZiFPLP++DXScxvO88MUGQIhAOROjcF4s4PsqxPXfgs++tToxKX7AxGZp8ddnamhK31x
+---
+apiVersion: mesh.skein.dev/v1alpha1
+kind: AddressPool
+metadata: {name: base}
+spec: {addresses: [192.0.2.64/28, 2001:db8::10-2001:db8::20]}

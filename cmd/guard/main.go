@@ -33,6 +33,9 @@ func main() {
 }
 
 func run(args []string) error {
+	if len(args) == 2 && args[0] == guard.WatchdogArg {
+		return runWatchdog(args[1])
+	}
 	if len(args) != 1 {
 		return fmt.Errorf("guard: %s", usage)
 	}
@@ -43,14 +46,32 @@ func run(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
 	context.AfterFunc(ctx, stop)
-	cfg, err := guard.Load(args[0])
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil)).With("component", "guard")
+	for {
+		cfg, err := guard.Load(args[0])
+		if err != nil {
+			return err
+		}
+		cfg.Log = log
+		g, err := guard.New(cfg)
+		if err != nil {
+			return err
+		}
+		if err := g.Run(ctx); err != nil || g.Successor() == "" {
+			return err
+		}
+		err = guard.Become(g.Successor(), args[0])
+		log.ErrorContext(ctx, "another guard cannot take over, this one goes on", "error", err)
+	}
+}
+
+func runWatchdog(config string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
+	defer stop()
+	cfg, err := guard.Load(config)
 	if err != nil {
 		return err
 	}
-	cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("component", "guard")
-	g, err := guard.New(cfg)
-	if err != nil {
-		return err
-	}
-	return g.Run(ctx)
+	cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("component", "watchdog")
+	return guard.RunWatchdog(ctx, cfg)
 }

@@ -7,6 +7,7 @@
 package accounttoken
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/component"
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/controllers/run"
 )
 
@@ -33,12 +35,12 @@ type Controller struct {
 	accounts       corelisters.ServiceAccountLister
 	secretInformer cache.SharedIndexInformer
 	mint           Mint
-	rootCA         []byte
+	rootCA         *trust.Bundle
 }
 
 // New takes its informers from kit. mint fills Secrets that lack their token;
-// nil leaves them empty. rootCA is written beside the token.
-func New(kit component.Kit, mint Mint, rootCA []byte) (run.Controller, error) {
+// nil leaves them empty. rootCA is written beside the token; it may be nil.
+func New(kit component.Kit, mint Mint, rootCA *trust.Bundle) (run.Controller, error) {
 	core := kit.Informers.Core().V1()
 	c := &Controller{kit: kit, secrets: core.Secrets().Lister(), accounts: core.ServiceAccounts().Lister(), secretInformer: core.Secrets().Informer(), mint: mint, rootCA: rootCA}
 	if err := run.IndexBy(c.secretInformer, byAccount, accountOf); err != nil {
@@ -50,8 +52,16 @@ func New(kit component.Kit, mint Mint, rootCA []byte) (run.Controller, error) {
 			{Informer: c.secretInformer, Keys: keysOfSecret},
 			{Informer: core.ServiceAccounts().Informer(), Keys: c.keysOfAccount},
 		},
+		Feed:   run.EnqueueOnChange(rootCA.Changed, c.keysOfAll),
 		Writes: []string{"secrets"}, Reconcile: c.reconcile,
 	}, nil
+}
+
+func (c *Controller) keysOfAll() (keys []run.Key) {
+	for _, o := range c.secretInformer.GetStore().List() {
+		keys = append(keys, keysOfSecret(o)...)
+	}
+	return keys
 }
 
 // accountOf indexes token Secrets by the account that they name, as
@@ -124,25 +134,30 @@ func (c *Controller) findAccount(ctx context.Context, s *corev1.Secret) (*corev1
 	return got, nil
 }
 
-// writeToken adds token, namespace and root certificate to a Secret without a
-// token.
+// writeToken adds token, namespace and root certificates to a Secret without a
+// token, and brings the certificates in the others up to date.
 func (c *Controller) writeToken(ctx context.Context, s *corev1.Secret, account *corev1.ServiceAccount) error {
-	if c.mint == nil || len(s.Data[corev1.ServiceAccountTokenKey]) > 0 {
+	rootCA := c.rootCA.PEM()
+	token := s.Data[corev1.ServiceAccountTokenKey]
+	if c.mint == nil || len(token) > 0 && (len(rootCA) == 0 || bytes.Equal(s.Data[corev1.ServiceAccountRootCAKey], rootCA)) {
 		return nil
 	}
-	token, err := c.mint(account, s)
-	if err != nil {
-		return fmt.Errorf("make token: %w", err)
+	if len(token) == 0 {
+		made, err := c.mint(account, s)
+		if err != nil {
+			return fmt.Errorf("make token: %w", err)
+		}
+		token = []byte(made)
 	}
 	up := s.DeepCopy()
 	if up.Data == nil {
 		up.Data = map[string][]byte{}
 	}
 	metav1.SetMetaDataAnnotation(&up.ObjectMeta, corev1.ServiceAccountUIDKey, string(account.UID))
-	up.Data[corev1.ServiceAccountTokenKey] = []byte(token)
+	up.Data[corev1.ServiceAccountTokenKey] = token
 	up.Data[corev1.ServiceAccountNamespaceKey] = []byte(s.Namespace)
-	if len(c.rootCA) > 0 {
-		up.Data[corev1.ServiceAccountRootCAKey] = c.rootCA
+	if len(rootCA) > 0 {
+		up.Data[corev1.ServiceAccountRootCAKey] = rootCA
 	}
 	if _, err := c.kit.Client.CoreV1().Secrets(s.Namespace).Update(ctx, up, metav1.UpdateOptions{}); err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("write token: %w", err)

@@ -3,7 +3,8 @@
 // drivers carry them out.
 //
 // Its invariant: a volume is detached only when its node reports that it is no
-// longer mounted there, or when the node is gone or out of service.
+// longer mounted there, or when the node is gone, out of service, or has certainly ended its
+// pods.
 package attachdetach
 
 import (
@@ -11,6 +12,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -78,7 +80,7 @@ func New(kit component.Kit) (run.Controller, error) {
 			}},
 			{Informer: core.PersistentVolumeClaims().Informer(), Keys: c.nodesOfClaim},
 			{Informer: core.PersistentVolumes().Informer(), Keys: run.NoKeys},
-			{Informer: storage.CSIDrivers().Informer(), Keys: run.NoKeys},
+			{Informer: storage.CSIDrivers().Informer(), Keys: c.nodesWithClaims},
 		},
 		Writes: []string{"volumeattachments.storage.k8s.io", "nodes/status"}, Reconcile: c.reconcile,
 		Workers: 1, // whether another node has a volume is asked before it is attached
@@ -90,12 +92,27 @@ func New(kit component.Kit) (run.Controller, error) {
 func volumesChanged(before, after any) bool {
 	a, ok1 := before.(*corev1.Node)
 	b, ok2 := after.(*corev1.Node)
-	return !ok1 || !ok2 || fmt.Sprint(a.Status.VolumesInUse, a.Status.VolumesAttached, a.Spec.Taints) != fmt.Sprint(b.Status.VolumesInUse, b.Status.VolumesAttached, b.Spec.Taints)
+	return !ok1 || !ok2 || describeVolumes(a) != describeVolumes(b)
+}
+
+// describeVolumes returns all of a node that decides about its volumes.
+func describeVolumes(n *corev1.Node) string {
+	return fmt.Sprint(n.Status.VolumesInUse, n.Status.VolumesAttached, n.Spec.Taints, n.Annotations[attachment.ReleasedAnnotation])
 }
 
 // needsVolume reports whether the pod is bound to a node and has claims.
 func needsVolume(p *corev1.Pod) bool {
 	return p.Spec.NodeName != "" && len(attachment.ClaimNames(p)) > 0
+}
+
+// nodesWithClaims returns the nodes whose pods have claims.
+func (c *Controller) nodesWithClaims(any) []run.Key {
+	names := c.pods.GetIndexer().ListIndexFuncValues(nodeIndex)
+	keys := make([]run.Key, len(names))
+	for i, name := range names {
+		keys[i].Name = name
+	}
+	return keys
 }
 
 // nodesOfClaim returns the nodes of the pods that have a claim, once it is bound.
@@ -124,7 +141,7 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	}
 	plan := Decide(key.Name, n)
 	client := c.kit.Client.StorageV1().VolumeAttachments()
-	after := time.Duration(0)
+	after := c.reportFailures(n)
 	for _, a := range plan.Attach {
 		free, err := c.mayAttach(ctx, a)
 		if err != nil {
@@ -206,12 +223,7 @@ func (c *Controller) mayAttach(ctx context.Context, a *storagev1.VolumeAttachmen
 	if other == "" {
 		return true, nil
 	}
-	for _, obj := range run.ByIndex(c.pods, nodeIndex, a.Spec.NodeName) {
-		if p, ok := obj.(*corev1.Pod); ok && pv.Spec.ClaimRef != nil && p.Namespace == pv.Spec.ClaimRef.Namespace && slices.Contains(attachment.ClaimNames(p), pv.Spec.ClaimRef.Name) {
-			c.kit.Recorder.Eventf(p, nil, corev1.EventTypeWarning, "FailedAttachVolume", "Attaching",
-				"Multi-Attach error for volume %q Volume is already exclusively attached to node %s and can't be attached to another", name, other)
-		}
-	}
+	c.warnPods(a.Spec.NodeName, pv, "Multi-Attach error for volume %q Volume is already exclusively attached to node %s and can't be attached to another", other)
 	return false, nil
 }
 
@@ -240,12 +252,27 @@ func (c *Controller) readNode(name string) (Node, error) {
 		return n, fmt.Errorf("list attachments: %w", err)
 	}
 	n.Lost = notReadyFor(n.Object) >= lostAfter
+	if notReadyFor(n.Object) > 0 {
+		n.Released = c.releasedVolumes(n.Object)
+	}
 	for _, a := range all {
 		if a.Spec.NodeName == name && a.Annotations[uniqueName] != "" { // attachments of other controllers stay untouched
 			n.Attachments = append(n.Attachments, a)
 		}
 	}
 	return n, nil
+}
+
+// releasedVolumes returns the names of the volumes whose claims are released on the node.
+func (c *Controller) releasedVolumes(node *corev1.Node) []string {
+	var out []string
+	for text := range strings.SplitSeq(node.Annotations[attachment.ReleasedAnnotation], ",") {
+		namespace, name, _ := strings.Cut(text, "/")
+		if pv := c.attachableVolume(namespace, name); pv != nil {
+			out = append(out, pv.Name)
+		}
+	}
+	return out
 }
 
 // attachableVolume returns the claim's volume if its driver attaches volumes. A claim that

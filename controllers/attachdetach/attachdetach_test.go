@@ -3,11 +3,14 @@ package attachdetach_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes/fake"
+	"k8s.io/client-go/tools/events"
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/attachdetach"
@@ -59,5 +62,29 @@ func TestNobodyHasTheVolumeOfAnotherAttached(t *testing.T) {
 	}
 	if !slices.Equal(got, []string{own.Name}) {
 		t.Errorf("attached: %q", got)
+	}
+}
+
+func TestAPodIsToldOfAnAttacherThatSaysNothing(t *testing.T) {
+	v, claim := claimed("team", "data")
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "team", Name: "p"}, Spec: corev1.PodSpec{NodeName: "n", Volumes: []corev1.Volume{{
+		VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim.Name}},
+	}}}}
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}}
+	for age, wantEvents := range map[time.Duration]int{0: 0, time.Hour: 1} {
+		a := attachdetach.Decide("n", attachdetach.Node{Object: node, Wanted: []*corev1.PersistentVolume{v}}).Attach[0]
+		a.CreationTimestamp.Time = time.Now().Add(-age)
+		client, recorder := fake.NewClientset(node, v, claim, pod, a), events.NewFakeRecorder(8)
+		factory := informers.NewSharedInformerFactory(client, 0)
+		c, err := attachdetach.New(component.Kit{Client: client, Informers: factory, Recorder: recorder})
+		if err != nil {
+			t.Fatal(err)
+		}
+		factory.Start(t.Context().Done())
+		factory.WaitForCacheSync(t.Context().Done())
+		after, err := c.Reconcile(t.Context(), run.Key{Name: "n"})
+		if err != nil || len(recorder.Events) != wantEvents || (after > 0) != (wantEvents == 0) {
+			t.Errorf("after %v: %d events, want %d; again after %v; error %v", age, len(recorder.Events), wantEvents, after, err)
+		}
 	}
 }

@@ -19,6 +19,8 @@ type Node struct {
 	Wanted []*corev1.PersistentVolume
 	// Attachments holds the existing attachments to the node.
 	Attachments []*storagev1.VolumeAttachment
+	// Released names the volumes whose pods have certainly ended on the node, though it is lost.
+	Released []string
 	// Lost is set if the node has not been Ready for so long that its report of
 	// volumes in use is no longer believed.
 	Lost bool
@@ -51,7 +53,7 @@ func Decide(name string, n Node) Plan {
 	}
 	attached := []corev1.AttachedVolume{}
 	for _, a := range n.Attachments {
-		if a.DeletionTimestamp == nil && !wanted[a.Name] && (n.Lost || !isVolumeInUse(n.Object, a)) {
+		if a.DeletionTimestamp == nil && !wanted[a.Name] && (n.Lost || n.isReleased(a) || !isVolumeInUse(n.Object, a)) {
 			p.Detach = append(p.Detach, a)
 		} else if a.Status.Attached {
 			attached = append(attached, corev1.AttachedVolume{Name: corev1.UniqueVolumeName(a.Annotations[uniqueName]), DevicePath: ""})
@@ -67,6 +69,11 @@ func Decide(name string, n Node) Plan {
 		p.Attached = attached
 	}
 	return p
+}
+
+// isReleased reports whether the pods that had the attachment's volume have certainly ended.
+func (n Node) isReleased(a *storagev1.VolumeAttachment) bool {
+	return a.Spec.Source.PersistentVolumeName != nil && slices.Contains(n.Released, *a.Spec.Source.PersistentVolumeName)
 }
 
 // isExclusive reports whether the volume may be attached to one node only.

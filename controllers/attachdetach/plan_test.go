@@ -41,6 +41,8 @@ func TestVolumesAreAttachedWhereTheirPodsAre(t *testing.T) {
 		{name: "but the node has it mounted still", node: attachdetach.Node{Object: inUse, Attachments: a}},
 		{name: "unless the node was given up", node: attachdetach.Node{Object: lost, Attachments: a}, detach: 1},
 		{name: "or has been away for long", node: attachdetach.Node{Object: inUse, Attachments: a, Lost: true}, detach: 1},
+		{name: "or its guard has ended the pod", node: attachdetach.Node{Object: inUse, Attachments: a, Released: []string{"pv-v"}}, detach: 1},
+		{name: "which says nothing of other pods", node: attachdetach.Node{Object: inUse, Attachments: a, Released: []string{"pv-w"}}},
 		{name: "or has left", node: attachdetach.Node{Attachments: a}, detach: 1},
 	} {
 		p := attachdetach.Decide("n", row.node)

@@ -26,10 +26,10 @@ import (
 type Controller struct {
 	kit      component.Kit
 	requests certlisters.CertificateSigningRequestLister
-	signers  map[string]*Authority
+	signers  map[string]func() *Authority
 }
 
-func newController(kit component.Kit, name string, writes []string, signers map[string]*Authority, step func(*Controller) func(context.Context, run.Key) (time.Duration, error)) (run.Controller, error) {
+func newController(kit component.Kit, name string, writes []string, signers map[string]func() *Authority, step func(*Controller) func(context.Context, run.Key) (time.Duration, error)) (run.Controller, error) {
 	inf := kit.Informers.Certificates().V1().CertificateSigningRequests()
 	c := &Controller{kit: kit, requests: inf.Lister(), signers: signers}
 	return run.Controller{
@@ -37,10 +37,10 @@ func newController(kit component.Kit, name string, writes []string, signers map[
 	}, nil
 }
 
-// NewSigner signs approved requests: clients is the authority for client
+// NewSigner signs approved requests: clients returns the authority for client
 // certificates, serving the one for kubelets' serving certificates.
-func NewSigner(kit component.Kit, clients, serving *Authority) (run.Controller, error) {
-	signers := map[string]*Authority{
+func NewSigner(kit component.Kit, clients, serving func() *Authority) (run.Controller, error) {
+	signers := map[string]func() *Authority{
 		certv1.KubeAPIServerClientSignerName: clients, certv1.KubeAPIServerClientKubeletSignerName: clients,
 		certv1.KubeletServingSignerName: serving, "kubernetes.io/legacy-unknown": clients,
 	}
@@ -78,8 +78,8 @@ func (c *Controller) signRequest(ctx context.Context, key run.Key) (time.Duratio
 		return 0, err
 	}
 	approved, ended := approvalState(r)
-	authority := c.signers[r.Spec.SignerName]
-	if !approved || ended || len(r.Status.Certificate) > 0 || authority == nil {
+	currentAuthority := c.signers[r.Spec.SignerName]
+	if !approved || ended || len(r.Status.Certificate) > 0 || currentAuthority == nil {
 		return 0, nil
 	}
 	up := r.DeepCopy()
@@ -88,7 +88,7 @@ func (c *Controller) signRequest(ctx context.Context, key run.Key) (time.Duratio
 		err = CheckPermitted(r.Spec.SignerName, parsed, r.Spec.Usages)
 	}
 	if err == nil {
-		up.Status.Certificate, err = authority.Sign(parsed, r.Spec.Usages, r.Spec.ExpirationSeconds, time.Now())
+		up.Status.Certificate, err = currentAuthority().Sign(parsed, r.Spec.Usages, r.Spec.ExpirationSeconds, time.Now())
 	}
 	if err != nil { // the request cannot change, so another try would fail, too
 		up.Status.Conditions = append(up.Status.Conditions, certv1.CertificateSigningRequestCondition{

@@ -2,7 +2,8 @@
 //
 // Its invariant: writes behave as on the real API where controllers depend on
 // it: objects get UIDs and resource versions, an update of an old version is a
-// conflict, and status is a subresource.
+// conflict, as is a deletion with a precondition that is not met, and status is a
+// subresource.
 package fakeapi
 
 import (
@@ -40,6 +41,7 @@ func New(tb testing.TB, objects ...runtime.Object) *Client {
 	f.PrependReactor("create", "*", f.reactToCreate)
 	f.PrependReactor("update", "*", f.reactToUpdate)
 	f.PrependReactor("patch", "*", f.reactToPatch)
+	f.PrependReactor("delete", "*", f.checkPreconditions)
 	return f
 }
 
@@ -97,6 +99,27 @@ func (f *Client) reactToUpdate(a clienttesting.Action) (bool, runtime.Object, er
 	}
 	f.assignVersionAndUID(o)
 	return true, o, f.Tracker().Update(a.GetResource(), o, a.GetNamespace())
+}
+
+// checkPreconditions refuses a deletion that wants another object, or another version of it.
+func (f *Client) checkPreconditions(a clienttesting.Action) (bool, runtime.Object, error) {
+	del, ok := a.(clienttesting.DeleteAction)
+	if !ok || del.GetDeleteOptions().Preconditions == nil {
+		return false, nil, nil
+	}
+	want := del.GetDeleteOptions().Preconditions
+	live, err := f.Tracker().Get(a.GetResource(), a.GetNamespace(), del.GetName())
+	if err != nil {
+		return true, nil, err
+	}
+	is, err := meta.Accessor(live)
+	if err != nil {
+		return true, nil, err
+	}
+	if want.UID != nil && *want.UID != is.GetUID() || want.ResourceVersion != nil && *want.ResourceVersion != is.GetResourceVersion() {
+		return true, nil, apierrors.NewConflict(a.GetResource().GroupResource(), del.GetName(), nil)
+	}
+	return false, nil, nil
 }
 
 func (f *Client) reactToPatch(a clienttesting.Action) (bool, runtime.Object, error) {

@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"skein.dev/skein/api/fencing/rule"
 	"skein.dev/skein/controllers/pods"
 )
 
@@ -31,12 +32,12 @@ func Judge(pod *corev1.Pod, taints []corev1.Taint, health Health, now time.Time)
 	if _, mirror := pod.Annotations[corev1.MirrorPodAnnotationKey]; mirror {
 		return Keep, 0
 	}
-	lost := health == Lost && hasNoExecuteTaint(taints, corev1.TaintNodeUnreachable)
+	lost := (health == Lost || health == Fenced) && hasNoExecuteTaint(taints, corev1.TaintNodeUnreachable)
 	if pod.DeletionTimestamp != nil {
 		if health == OutOfService {
 			return Remove, 0
 		}
-		if !lost || MustNotRunTwice(pod) {
+		if !lost || mayStillRun(pod, health) {
 			return Keep, 0
 		}
 		if left := pod.DeletionTimestamp.Sub(now); left > 0 {
@@ -56,20 +57,24 @@ func Judge(pod *corev1.Pod, taints []corev1.Taint, health Health, now time.Time)
 		return Remove, 0
 	case !lost:
 		return Evict, 0
-	case MustNotRunTwice(pod):
+	case mayStillRun(pod, health):
 		return Keep, 0
 	default:
 		return Remove, 0
 	}
 }
 
-// MustNotRunTwice reports whether the pod belongs to a StatefulSet. Such a pod
-// keeps its name and volumes, so its successor may start only when it has
-// certainly ended: on an unreachable node it stays until the node is back or is
-// marked as out of service.
-func MustNotRunTwice(pod *corev1.Pod) bool {
-	ref := metav1.GetControllerOfNoCopy(pod)
-	return ref != nil && ref.Kind == "StatefulSet"
+// mayStillRun reports whether the pod must not run twice and may still run on its lost node.
+// It stays until the node is back, is fenced, or is marked as out of service.
+func mayStillRun(pod *corev1.Pod, health Health) bool {
+	switch rule.OnRecord(pod) {
+	case rule.Evict:
+		return false
+	case rule.Stop:
+		return health != Fenced
+	default:
+		return true
+	}
 }
 
 // evictionTime returns when the pod no longer tolerates the node's NoExecute taints.
@@ -157,6 +162,12 @@ func (c *Controller) evictPods(ctx context.Context, node *corev1.Node, health He
 		v, after := Judge(pod, taints, health, now)
 		next = minPositive(next, after)
 		if v == Keep {
+			continue
+		}
+		if v == Remove && health == Fenced && rule.OnRecord(pod) == rule.Stop {
+			if err := c.replaceFenced(ctx, node, pod); err != nil {
+				return 0, err
+			}
 			continue
 		}
 		if err := c.deletePod(ctx, pod, v); err != nil {

@@ -23,6 +23,9 @@ const (
 	Hung
 	// Lost means that neither the kubelet nor the machine responds.
 	Lost
+	// Fenced means that the machine is Lost, and that its guard has ended the pods that must
+	// not run twice.
+	Fenced
 	// OutOfService means that the node is not ready and a user has marked the
 	// machine as switched off by a taint (KEP-2268).
 	OutOfService

@@ -1,9 +1,9 @@
 // Package nodelifecycle derives the conditions and taints of Nodes from the
 // health of their peers, and evicts pods from nodes that are lost.
 //
-// Its invariant: a pod that must not run twice is never force-deleted from a
-// node that is only out of reach, and nothing is evicted while most nodes seem
-// to be lost: then the fault is probably in this peer's view.
+// Its invariant: a pod that must not run twice is deleted from a node that is out of reach only
+// once that machine's guard has certainly ended it, and nothing is evicted while most nodes
+// seem to be lost: then the fault is probably in this peer's view.
 package nodelifecycle
 
 import (
@@ -42,6 +42,7 @@ const (
 type Controller struct {
 	kit             component.Kit
 	members         member.View
+	fencing         Fencing
 	nodes           corelisters.NodeLister
 	leases          coordlisters.LeaseLister
 	pods            cache.SharedIndexInformer
@@ -54,6 +55,7 @@ type Controller struct {
 	reports         map[string]report
 	taintsFirstSeen map[string]map[string]time.Time // by node and taint key, for taints without a time
 	massLoss        bool
+	losses          map[string]loss
 }
 
 // renewal is the last version of a Lease and the local time at which it was
@@ -64,15 +66,18 @@ type renewal struct {
 }
 
 // report holds the time at which the conditions of a silent kubelet were
-// written, and when the kubelet had last been seen alive.
-type report struct{ at, seen time.Time }
+// written, for which health, and when the kubelet had last been seen alive.
+type report struct {
+	at, seen time.Time
+	health   Health
+}
 
 // New takes its informers from kit; members is the membership of the mesh.
-func New(kit component.Kit, members member.View) (run.Controller, error) {
+func New(kit component.Kit, members member.View, f Fencing) (run.Controller, error) {
 	core := kit.Informers.Core().V1()
 	leases := kit.Informers.Coordination().V1().Leases()
 	c := &Controller{
-		kit: kit, members: members,
+		kit: kit, members: members, fencing: f,
 		nodes: core.Nodes().Lister(), pods: core.Pods().Informer(), leases: leases.Lister(),
 		expectations: run.NewExpectations(core.Nodes().Informer()), evictionLimiter: rate.NewLimiter(evictionRate, evictionBurst), massLossChanged: make(chan struct{}, 1),
 	}
@@ -99,6 +104,7 @@ func (c *Controller) resetState() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.leaseRenewals, c.reports, c.taintsFirstSeen, c.massLoss = map[string]renewal{}, map[string]report{}, map[string]map[string]time.Time{}, false
+	c.losses = map[string]loss{}
 	c.expectations.Reset()
 }
 
@@ -182,6 +188,13 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 		if err := c.markPodsNotReady(ctx, node); err != nil {
 			return 0, err
 		}
+		var wait time.Duration
+		if health, wait, err = c.fenceNode(ctx, node, peers); err != nil {
+			return 0, err
+		}
+		after = minPositive(after, wait)
+	} else if err := c.endLoss(ctx, node); err != nil {
+		return 0, err
 	}
 	node, wait, err := c.updateTaints(ctx, node, peers, now)
 	if err != nil {
@@ -200,6 +213,7 @@ func (c *Controller) forgetNode(node string) {
 	delete(c.leaseRenewals, node)
 	delete(c.reports, node)
 	delete(c.taintsFirstSeen, node)
+	delete(c.losses, node)
 }
 
 // checkHealth returns the health of a node's kubelet by the membership, or by
@@ -237,7 +251,7 @@ func (c *Controller) reportConditions(ctx context.Context, node *corev1.Node, he
 	c.mu.Lock()
 	last, reported := c.reports[node.Name]
 	c.mu.Unlock()
-	if left := leaseGracePeriod - now.Sub(last.at); reported && last.seen.Equal(seen) && left > 0 {
+	if left := leaseGracePeriod - now.Sub(last.at); reported && last.seen.Equal(seen) && last.health == health && left > 0 {
 		return node, Reachable, left, nil
 	}
 	up := node.DeepCopy()
@@ -248,7 +262,7 @@ func (c *Controller) reportConditions(ctx context.Context, node *corev1.Node, he
 	}
 	c.expectations.Updated(run.Key{Name: node.Name}, got)
 	c.mu.Lock()
-	c.reports[node.Name] = report{at: now, seen: seen}
+	c.reports[node.Name] = report{at: now, seen: seen, health: health}
 	c.mu.Unlock()
 	c.kit.Log.InfoContext(ctx, "node is not ready", "node", node.Name, "reason", findCondition(conditions, corev1.NodeReady).Reason)
 	c.kit.Recorder.Eventf(node, nil, corev1.EventTypeNormal, "NodeNotReady", "NodeNotReady",
@@ -256,9 +270,17 @@ func (c *Controller) reportConditions(ctx context.Context, node *corev1.Node, he
 	return got, health, 0, nil
 }
 
-// controlPlaneLabel is set on every node that is a peer, because each peer is
-// part of the control plane. Kubelets may not set it themselves.
-const controlPlaneLabel = "node-role.kubernetes.io/control-plane"
+// roleLabels returns the role label that a peer's node must have, and the one that it had in the
+// other role; both are "" for a node that is no peer.
+func roleLabels(p *member.Peer) (now, before string) {
+	switch {
+	case p == nil:
+		return "", ""
+	case p.Worker:
+		return member.WorkerLabel, member.ControlPlaneLabel
+	}
+	return member.ControlPlaneLabel, member.WorkerLabel
+}
 
 // updateTaints derives the node's taints from its conditions, and its role
 // label from the membership. Taints that evict are removed while most nodes are
@@ -279,15 +301,18 @@ func (c *Controller) updateTaints(ctx context.Context, node *corev1.Node, peers 
 			want = Taints(node, false, now)
 		}
 	}
-	_, labelled := node.Labels[controlPlaneLabel]
-	label := !labelled && member.Find(peers, node.Name) != nil
-	if !label && (equality.Semantic.DeepEqual(node.Spec.Taints, want) || (len(want) == 0 && len(node.Spec.Taints) == 0)) {
+	label, before := roleLabels(member.Find(peers, node.Name))
+	if _, labelled := node.Labels[label]; labelled {
+		label = ""
+	}
+	if label == "" && (equality.Semantic.DeepEqual(node.Spec.Taints, want) || (len(want) == 0 && len(node.Spec.Taints) == 0)) {
 		return node, wait, nil
 	}
 	up := node.DeepCopy()
 	up.Spec.Taints = want
-	if label {
-		metav1.SetMetaDataLabel(&up.ObjectMeta, controlPlaneLabel, "")
+	if label != "" {
+		delete(up.Labels, before) // only now: users may have given it to a node that has both
+		metav1.SetMetaDataLabel(&up.ObjectMeta, label, "")
 	}
 	got, err := c.kit.Client.CoreV1().Nodes().Update(ctx, up, metav1.UpdateOptions{})
 	if err != nil {

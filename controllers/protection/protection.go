@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/component-helpers/storage/ephemeral"
 
 	"skein.dev/skein/api/attachment"
 	"skein.dev/skein/api/component"
@@ -52,7 +53,7 @@ func NewClaims(kit component.Kit) (run.Controller, error) {
 			{Informer: c.pods, Keys: keysOfPod, Changed: func(before, after any) bool {
 				a, ok := before.(*corev1.Pod)
 				b, ok2 := after.(*corev1.Pod)
-				return !ok || !ok2 || pods.Finished(a) != pods.Finished(b)
+				return !ok || !ok2 || pods.Finished(a) != pods.Finished(b) || isShutDown(a) != isShutDown(b)
 			}},
 		},
 		Writes:    []string{"persistentvolumeclaims", "persistentvolumeclaims/status"},
@@ -85,9 +86,22 @@ func keysOfPod(obj any) []run.Key {
 	return keys
 }
 
-// podKeepsClaims reports whether a pod's claims must not be deleted: the pod is
-// bound to a node and has not terminated.
-func podKeepsClaims(p *corev1.Pod) bool { return !pods.Finished(p) && p.Spec.NodeName != "" }
+// keepsClaim reports whether a pod keeps a claim from being deleted: it is on a node, which
+// may have the volume mounted until the pod is gone, whatever its phase. The claim of an
+// ephemeral volume goes as soon as the pod is shut down: a finalizer of the pod may wait for
+// that.
+func keepsClaim(p *corev1.Pod, claim string) bool {
+	return p.Spec.NodeName != "" && slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim ||
+			v.Ephemeral != nil && !isShutDown(p) && ephemeral.VolumeClaimName(p, &v) == claim
+	})
+}
+
+// isShutDown reports whether the kubelet is done with the pod and its volumes, or the pod was
+// deleted by force.
+func isShutDown(p *corev1.Pod) bool {
+	return p.DeletionTimestamp != nil && p.DeletionGracePeriodSeconds != nil && *p.DeletionGracePeriodSeconds == 0
+}
 
 func (c *Claims) reconcile(ctx context.Context, key run.Key) (time.Duration, error) {
 	claim, err := c.claims.PersistentVolumeClaims(key.Namespace).Get(key.Name)
@@ -159,7 +173,7 @@ func (c *Claims) updateUnusedCondition(ctx context.Context, claim *corev1.Persis
 // isUsed asks the informer first, because that costs little, and then the API.
 func (c *Claims) isUsed(ctx context.Context, key run.Key) (bool, error) {
 	for _, o := range run.ByIndex(c.pods, claimIndex, key.String()) {
-		if p, ok := o.(*corev1.Pod); ok && podKeepsClaims(p) {
+		if p, ok := o.(*corev1.Pod); ok && keepsClaim(p, key.Name) {
 			return true, nil
 		}
 	}
@@ -167,9 +181,7 @@ func (c *Claims) isUsed(ctx context.Context, key run.Key) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("list pods: %w", err)
 	}
-	return slices.ContainsFunc(l.Items, func(p corev1.Pod) bool {
-		return podKeepsClaims(&p) && slices.Contains(claimsOf(&p), key.String())
-	}), nil
+	return slices.ContainsFunc(l.Items, func(p corev1.Pod) bool { return keepsClaim(&p, key.Name) }), nil
 }
 
 func (c *Claims) updateClaim(ctx context.Context, up *corev1.PersistentVolumeClaim) error {

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -42,6 +43,24 @@ func KeysOf[T metav1.Object](all []T) []Key {
 		keys = append(keys, Key{Namespace: o.GetNamespace(), Name: o.GetName()})
 	}
 	return keys
+}
+
+// EnqueueOnChange returns a Feed that adds keys at first and after each change. The channel that
+// changed returns is closed by the next one.
+func EnqueueOnChange(changed func() <-chan struct{}, keys func() []Key) func(ctx context.Context, add func(Key)) error {
+	return func(ctx context.Context, add func(Key)) error {
+		for {
+			next := changed() // before the keys: none is missed
+			for _, k := range keys() {
+				add(k)
+			}
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-next:
+			}
+		}
+	}
 }
 
 // NoKeys is for sources that a controller reads, but whose changes cause no

@@ -13,10 +13,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/component"
+	"skein.dev/skein/api/trust"
 	"skein.dev/skein/controllers/run"
 )
 
@@ -51,14 +53,26 @@ func New(kit component.Kit) (run.Controller, error) {
 	return c.newController("serviceaccount-controller", "serviceaccounts", core.ServiceAccounts().Informer(), defaultAccount), nil
 }
 
-// NewRoot makes the controller of the ConfigMaps kube-root-ca.crt. rootCA is
-// the PEM bundle that verifies the API server.
-func NewRoot(kit component.Kit, rootCA []byte) (run.Controller, error) {
+// NewRoot makes the controller of the ConfigMaps kube-root-ca.crt. rootCA has the
+// authorities of API servers.
+func NewRoot(kit component.Kit, rootCA *trust.Bundle) (run.Controller, error) {
 	core := kit.Informers.Core().V1()
-	maps, root := core.ConfigMaps().Lister(), string(rootCA)
+	maps := core.ConfigMaps().Lister()
 	c := &Controller{kit: kit}
-	c.ensure = func(ctx context.Context, ns string) error { return c.ensureRootCA(ctx, maps.ConfigMaps(ns), ns, root) }
-	return c.newController("root-ca-certificate-publisher-controller", "configmaps", core.ConfigMaps().Informer(), rootMap), nil
+	c.ensure = func(ctx context.Context, ns string) error {
+		return c.ensureRootCA(ctx, maps.ConfigMaps(ns), ns, string(rootCA.PEM()))
+	}
+	out := c.newController("root-ca-certificate-publisher-controller", "configmaps", core.ConfigMaps().Informer(), rootMap)
+	out.Feed = run.EnqueueOnChange(rootCA.Changed, c.keysOfNamespaces)
+	return out, nil
+}
+
+func (c *Controller) keysOfNamespaces() []run.Key {
+	all, err := c.namespaces.List(labels.Everything())
+	if err != nil {
+		return nil // an informer's lister does not fail
+	}
+	return run.KeysOf(all)
 }
 
 // newController reconciles all namespaces, also when their object of the given

@@ -5,6 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 )
@@ -162,6 +163,9 @@ func DecideVolume(v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClai
 		if v.Status.Phase == corev1.VolumeFailed {
 			return VolumePlan{Phase: corev1.VolumeFailed, Message: v.Status.Message}
 		}
+		if v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRecycle {
+			return VolumePlan{Phase: corev1.VolumeFailed, Message: "No recycler plugin found for the volume! Empty it, then remove spec.claimRef."}
+		}
 		return VolumePlan{Phase: corev1.VolumeReleased}
 	case claim.Spec.VolumeName == "": // the claim's own reconcile completes the binding
 		return VolumePlan{Phase: v.Status.Phase, Message: v.Status.Message}
@@ -172,4 +176,14 @@ func DecideVolume(v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClai
 	default:
 		return VolumePlan{Phase: corev1.VolumeAvailable, Unbind: true}
 	}
+}
+
+// UsableCapacity returns the capacity that a claim has when it is bound to the volume. Where a
+// resizer has noted that the file system has not grown with the volume yet, it is the old one:
+// the kubelet then completes the expansion.
+func UsableCapacity(v *corev1.PersistentVolume) corev1.ResourceList {
+	if size, err := resource.ParseQuantity(v.Annotations["volume.alpha.kubernetes.io/pre-resize-capacity"]); err == nil {
+		return corev1.ResourceList{corev1.ResourceStorage: size}
+	}
+	return v.Spec.Capacity
 }

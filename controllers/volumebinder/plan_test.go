@@ -106,6 +106,7 @@ func TestAClaimIsBoundToAVolumeThatFits(t *testing.T) {
 }
 
 func TestAVolumeFollowsItsClaim(t *testing.T) {
+	recycle := func(v *corev1.PersistentVolume) { v.Spec.PersistentVolumeReclaimPolicy = "Recycle" }
 	failed := func(v *corev1.PersistentVolume) { v.Status.Phase = corev1.VolumeFailed }
 	for _, row := range []struct {
 		name   string
@@ -120,11 +121,22 @@ func TestAVolumeFollowsItsClaim(t *testing.T) {
 		{name: "being bound", volume: volume("v", "1Gi", "", claimedBy("c")), claim: claim(""), want: corev1.VolumeAvailable},
 		{name: "its claim is gone", volume: volume("v", "1Gi", "", claimedBy("c")), want: corev1.VolumeReleased},
 		{name: "another claim has the name", volume: volume("v", "1Gi", "", claimedBy("old")), claim: claim("", names("v")), want: corev1.VolumeReleased},
+		{name: "nobody recycles it", volume: volume("v", "1Gi", "", claimedBy("c"), recycle), want: corev1.VolumeFailed},
 		{name: "failure is for people", volume: volume("v", "1Gi", "", claimedBy("c"), failed), want: corev1.VolumeFailed},
 		{name: "its claim took another volume", volume: volume("v", "1Gi", "", claimedBy("c")), claim: claim("", names("w")), want: corev1.VolumeAvailable, unbind: true},
 	} {
 		if p := volumebinder.DecideVolume(row.volume, row.claim); p.Phase != row.want || p.Unbind != row.unbind {
 			t.Errorf("%s: %+v, want %s", row.name, p, row.want)
+		}
+	}
+}
+
+func TestANewClaimCompletesTheExpansionOfItsVolume(t *testing.T) {
+	v := &corev1.PersistentVolume{Spec: corev1.PersistentVolumeSpec{Capacity: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("6Gi")}}}
+	for noted, want := range map[string]string{"": "6Gi", "1Gi": "1Gi", "nonsense": "6Gi"} {
+		v.Annotations = map[string]string{"volume.alpha.kubernetes.io/pre-resize-capacity": noted}
+		if got := volumebinder.UsableCapacity(v); got.Storage().String() != want {
+			t.Errorf("with %q noted: got %v, want %s", noted, got.Storage(), want)
 		}
 	}
 }

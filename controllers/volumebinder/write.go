@@ -55,7 +55,7 @@ func (c *Controller) updateClaimStatus(ctx context.Context, claim *corev1.Persis
 	case v != nil:
 		up.Status.AccessModes = v.Spec.AccessModes
 		if claim.Status.Phase != corev1.ClaimBound || up.Status.Capacity == nil {
-			up.Status.Capacity = v.Spec.Capacity
+			up.Status.Capacity = UsableCapacity(v)
 		}
 		up.Status.CurrentVolumeAttributesClassName = v.Spec.VolumeAttributesClassName
 	}

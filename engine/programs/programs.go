@@ -54,6 +54,13 @@ func Read(name string) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
+// IsCurrent reports whether the file at path is the program of that name as this binary has it, or
+// whether this binary has none.
+func IsCurrent(name, path string) bool {
+	p, err := findProgram(name)
+	return err != nil || p.matchesFile(path)
+}
+
 // packedProgram is a program as it is embedded in the binary: a gzip file. Its
 // last bytes contain checksum and size (RFC 1952, section 2.3.1), so a program
 // that is already unpacked can be recognised without reading the rest into

@@ -14,7 +14,7 @@ func (m *Machine) Step(ev Event, now time.Time) Plan {
 	case Joined:
 		m.handleJoined(ev.Member, now, &p)
 	case Lost:
-		m.handleLost(ev.Name, now, &p)
+		m.handleLost(ev, now, &p)
 	case Announced:
 		m.handleAnnounced(ev, now, &p)
 	case Probed:
@@ -96,10 +96,10 @@ func (m *Machine) handleCalled(mem Member, now time.Time) {
 }
 
 // handleLost takes in that gossip has given a peer up: only probes find it dead.
-func (m *Machine) handleLost(name member.Name, now time.Time, p *Plan) {
-	e := m.findOtherPeer(name)
-	if e == nil {
-		return
+func (m *Machine) handleLost(lost Lost, now time.Time, p *Plan) {
+	e := m.findOtherPeer(lost.Name)
+	if e == nil || lost.Boot != "" && e.Boot != "" && lost.Boot != e.Boot {
+		return // a full peer that came back as a worker is missed by gossip, and by nobody else
 	}
 	e.inGossip = false
 	if e.state == member.Alive {
@@ -114,6 +114,9 @@ func (m *Machine) handleAnnounced(a Announced, now time.Time, p *Plan) {
 		return
 	}
 	e.announcedBoot, e.announcement = a.Boot, a.What
+	if e.state == member.Alive && !e.inGossip {
+		e.Boot = a.Boot // a probe has found this start before gossip told of it
+	}
 	if e.Boot == "" || a.Boot == e.Boot { // else it is of an earlier start, or of one that gossip has not told of yet
 		m.applyAnnouncement(e, now, p)
 	}
@@ -160,7 +163,7 @@ func (m *Machine) handleProbed(r Probed, now time.Time, p *Plan) {
 	case r.Daemon && e.state == member.Stopped && e.announcedBoot == e.Boot: // it is on its way out
 	case r.Daemon:
 		m.setState(e, member.Alive, now, p)
-		if !e.inGossip {
+		if !e.inGossip && !e.Worker { // a worker connects again by itself
 			p.Rejoin = append(p.Rejoin, e.Member)
 		}
 	case e.state == member.Stopped && (r.Guard || r.Refused):
@@ -206,6 +209,11 @@ func (m *Machine) handleRecorded(members []Member, now time.Time, p *Plan) {
 			e = &trackedPeer{Member: mem}
 			m.peers[mem.Name] = e
 			m.setState(e, member.Suspect, now, p)
+		case e.ServerID != mem.ServerID && !e.inGossip && e.state == member.Stopped:
+			// It has said that it comes back, and does so as a full peer that was a worker, or the
+			// other way round: its pods run on meanwhile.
+			mem.Boot, mem.Version = e.Boot, e.Version
+			e.Member, p.Changed = mem, true
 		case e.ServerID != mem.ServerID && !e.inGossip:
 			// The name belongs to a new data directory: nothing known of the old one counts.
 			e = &trackedPeer{Member: mem}
@@ -333,5 +341,5 @@ func (m *Machine) findOtherPeer(name member.Name) *trackedPeer {
 
 func sameMember(a, b Member) bool {
 	return a.Name == b.Name && a.ServerID == b.ServerID && a.Port == b.Port && a.Zone == b.Zone &&
-		a.Version == b.Version && a.Boot == b.Boot && slices.Equal(a.Addresses, b.Addresses)
+		a.Version == b.Version && a.Boot == b.Boot && a.Worker == b.Worker && slices.Equal(a.Addresses, b.Addresses)
 }

@@ -27,6 +27,9 @@ type Member struct {
 	Version   string
 	// Boot differs between two starts of a peer's daemon.
 	Boot string
+	// Worker says that the machine does not gossip: its connection to this peer stands for
+	// that.
+	Worker bool
 }
 
 // Event is something that happened.
@@ -36,8 +39,12 @@ type Event interface{ isEvent() }
 type (
 	// Joined says that gossip holds the member for alive, newly or with changed data.
 	Joined struct{ Member Member }
-	// Lost says that gossip has given the member up.
-	Lost struct{ Name member.Name }
+	// Lost says that gossip has given the member up, in the start of its daemon that Boot
+	// names; empty: in the last one.
+	Lost struct {
+		Name member.Name
+		Boot string
+	}
 	// Announced says that a peer's daemon has announced that it stops.
 	Announced struct {
 		Name member.Name
@@ -179,19 +186,19 @@ func (m *Machine) Peers() []member.Peer {
 		e := m.peers[name]
 		out = append(out, member.Peer{
 			Name: e.Name, ServerID: e.ServerID, Addresses: slices.Clone(e.Addresses),
-			Zone: e.Zone, Version: e.Version, State: e.state, Since: e.since, Seen: e.lastAlive,
+			Zone: e.Zone, Version: e.Version, Worker: e.Worker, State: e.state, Since: e.since, Seen: e.lastAlive,
 		})
 	}
 	return out
 }
 
-// Reachable returns the other peers that are not known to be gone, sorted by
+// Reachable returns the other peers that gossip and are not known to be gone, sorted by
 // name.
 func (m *Machine) Reachable() []Member {
 	var out []Member
 	for _, name := range m.sortedNames() {
 		e := m.peers[name]
-		if name != m.self && (e.state == member.Alive || e.state == member.Suspect) && len(e.Addresses) > 0 {
+		if name != m.self && !e.Worker && (e.state == member.Alive || e.state == member.Suspect) && len(e.Addresses) > 0 {
 			out = append(out, e.Member)
 		}
 	}
@@ -201,7 +208,7 @@ func (m *Machine) Reachable() []Member {
 // Missing reports whether gossip has lost a peer that is on record and has not left.
 func (m *Machine) Missing() bool {
 	for _, e := range m.peers {
-		if e.recorded && !e.inGossip && e.state != member.Left && e.Name != m.self {
+		if e.recorded && !e.inGossip && !e.Worker && e.state != member.Left && e.Name != m.self {
 			return true
 		}
 	}

@@ -204,6 +204,13 @@ func TestGoodbyeThatOvertakesGossipStillCounts(t *testing.T) {
 	s.is("n2", member.Left)
 }
 
+func TestGoodbyeOfAStartThatOnlyAProbeHasFoundCounts(t *testing.T) {
+	s := begin(t).step(view.Joined{Member: peer("n2", "b1")}).step(view.Lost{Name: "n2"})
+	s.step(answers("n2")).is("n2", member.Alive)
+	s.step(view.Announced{Name: "n2", Boot: "b2", What: view.Leaving})
+	s.is("n2", member.Left)
+}
+
 // for d, every probe of n2 ends as ev says; the states passed through come back.
 func (s *script) answer(d time.Duration, ev view.Probed) map[member.State]bool {
 	seen := map[member.State]bool{}
@@ -339,6 +346,26 @@ func TestNameWithANewDataDirectoryStartsAfresh(t *testing.T) {
 	fresh.ServerID = "srv-n2-again"
 	s.step(view.Recorded{Members: []view.Member{fresh}})
 	s.is("n2", member.Suspect)
+}
+
+func TestAPeerThatComesBackInAnotherRoleIsStoppedMeanwhile(t *testing.T) {
+	s := begin(t).step(view.Joined{Member: peer("n2", "b1")})
+	s.step(view.Announced{Name: "n2", Boot: "b1", What: view.Restarting}).step(view.Lost{Name: "n2", Boot: "b1"})
+	worker := peer("n2", "")
+	worker.ServerID, worker.Worker = "srv-n2-again", true
+	s.step(view.Recorded{Members: []view.Member{worker}})
+	s.is("n2", member.Stopped)
+	if got := member.Find(s.m.Peers(), "n2"); got.ServerID != worker.ServerID || !got.Worker {
+		t.Errorf("it is still %+v", got)
+	}
+	worker.Boot = "b2"
+	s.step(view.Joined{Member: worker}).step(answers("n2"))
+	s.is("n2", member.Alive)
+	s.step(view.Lost{Name: "n2", Boot: "b1"}) // gossip is late
+	s.is("n2", member.Alive)
+	if probed := s.wait(time.Minute); len(probed) > 0 {
+		t.Errorf("probed while it is connected: %v", probed)
+	}
 }
 
 func TestQuietMeshNeedsNoTimer(t *testing.T) {
@@ -530,5 +557,26 @@ func TestADeadPeerWasLastSeenWhenItWasAlive(t *testing.T) {
 	}
 	if got := s.m.Peers()[2].Seen; !got.IsZero() {
 		t.Errorf("n3 was last seen at %v, though it never was", got)
+	}
+}
+
+func TestAWorkerIsJudgedByItsConnectionAndNeverMadeToGossip(t *testing.T) {
+	w := peer("w1", "b1")
+	w.Worker = true
+	s := begin(t)
+	s.step(view.Recorded{Members: []view.Member{peer("n1", ""), w}}).step(view.Probed{Name: "w1", Daemon: true, Guard: true})
+	if len(s.plan.Rejoin) > 0 || s.m.Missing() || len(s.m.Reachable()) > 0 {
+		t.Errorf("a worker is to gossip: %+v", s.plan)
+	}
+	s.step(view.Joined{Member: w})
+	if probed := s.wait(time.Minute); len(probed) > 0 {
+		t.Errorf("probed while it is connected: %v", probed)
+	}
+	s.step(view.Lost{Name: "w1"}).step(view.Probed{Name: "w1"})
+	s.wait(time.Second)
+	s.step(view.Probed{Name: "w1"})
+	got := member.Find(s.m.Peers(), "w1")
+	if got == nil || got.State != member.Dead || !got.Worker {
+		t.Errorf("a worker that nobody reaches is %+v", got)
 	}
 }

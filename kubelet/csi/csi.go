@@ -56,6 +56,10 @@ type Plugins struct {
 	// volumes has a lock for each volume. Unmounting it for one pod must not
 	// remove what another pod is just being given.
 	volumes keymutex.KeyMutex
+	// unmountedTargets has the paths at which drivers have published a volume without mounting
+	// anything. Of all others the kernel knows whether they are published.
+	unmountedTargets  sync.Map
+	unstaging, limits chore
 
 	mu      sync.Mutex // guards the fields below
 	drivers map[string]*driver
@@ -69,6 +73,7 @@ type driver struct {
 	conn         *grpc.ClientConn
 	node         csi.NodeClient
 	info         *csi.NodeGetInfoResponse
+	limitReadAt  time.Time // belongs to refreshLimits
 	capabilities map[csi.NodeServiceCapability_RPC_Type]bool
 }
 
@@ -86,7 +91,7 @@ func New(cfg Config) (*Plugins, error) {
 	if cfg.InUseChanged == nil {
 		cfg.InUseChanged = func() {}
 	}
-	return &Plugins{cfg: cfg, volumes: keymutex.NewHashed(1024), drivers: map[string]*driver{}}, nil
+	return &Plugins{cfg: cfg, volumes: keymutex.NewHashed(1024), unstaging: newChore(), limits: newChore(), drivers: map[string]*driver{}}, nil
 }
 
 // findDriver returns a registered driver.

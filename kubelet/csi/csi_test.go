@@ -117,6 +117,10 @@ func TestADriverIsOnTheNodesRecordWhileItIsThere(t *testing.T) {
 	if err != nil || o.Labels["example.test/rack"] != "r1" || !strings.Contains(o.Annotations["csi.volume.kubernetes.io/nodeid"], "id-of-n1") {
 		t.Errorf("node: %v, %v", o.ObjectMeta, err)
 	}
+	c.Spec.Drivers = append(c.Spec.Drivers, storagev1.CSINodeDriver{Name: "gone.unseen.test"})
+	if c, err = n.client.StorageV1().CSINodes().Update(t.Context(), c, metav1.UpdateOptions{}); err != nil {
+		t.Fatal(err)
+	}
 	n.stop()
 	for len(c.Spec.Drivers) > 0 {
 		time.Sleep(time.Millisecond) // until the kernel has told of the socket's end

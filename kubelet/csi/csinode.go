@@ -22,12 +22,9 @@ const nodeIDs = "csi.volume.kubernetes.io/nodeid"
 // writeNodeInfo publishes the driver's properties in the node's CSINode object and
 // labels. The scheduler and provisioners read them there.
 func (p *Plugins) writeNodeInfo(ctx context.Context, d *driver) error {
-	entry := storagev1.CSINodeDriver{Name: d.name, NodeID: d.info.NodeId}
+	entry := storagev1.CSINodeDriver{Name: d.name, NodeID: d.info.NodeId, Allocatable: attachLimit(d.info)}
 	segments := d.info.GetAccessibleTopology().GetSegments()
 	entry.TopologyKeys = slices.Sorted(maps.Keys(segments))
-	if n := d.info.MaxVolumesPerNode; n > 0 {
-		entry.Allocatable = &storagev1.VolumeNodeResources{Count: new(int32(min(n, 1<<31-1)))} //nolint:gosec // bounded
-	}
 	if err := p.labelNode(ctx, d, segments); err != nil {
 		return err
 	}
@@ -41,11 +38,14 @@ func (p *Plugins) writeNodeInfo(ctx context.Context, d *driver) error {
 	})
 }
 
-// removeNodeInfo removes a driver from the node's CSINode object. The node's
-// labels stay, because volumes may refer to them.
-func (p *Plugins) removeNodeInfo(ctx context.Context, name string) error {
+// pruneNodeInfo removes the drivers that are not registered from the node's CSINode object.
+// The node's labels stay, because volumes may refer to them.
+func (p *Plugins) pruneNodeInfo(ctx context.Context) error {
 	return p.editCSINode(ctx, func(n *storagev1.CSINode) {
-		n.Spec.Drivers = slices.DeleteFunc(n.Spec.Drivers, func(e storagev1.CSINodeDriver) bool { return e.Name == name })
+		n.Spec.Drivers = slices.DeleteFunc(n.Spec.Drivers, func(e storagev1.CSINodeDriver) bool {
+			_, err := p.findDriver(e.Name)
+			return err != nil
+		})
 	})
 }
 
@@ -93,7 +93,9 @@ func (p *Plugins) createCSINode(ctx context.Context, edit func(*storagev1.CSINod
 	n := &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{
 		Name: p.cfg.NodeName, OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}},
 	}}
-	edit(n)
+	if edit(n); len(n.Spec.Drivers) == 0 {
+		return nil // a node without drivers needs none
+	}
 	_, err = p.cfg.Client.StorageV1().CSINodes().Create(ctx, n, metav1.CreateOptions{})
 	return err //nolint:wrapcheck // the caller names what it was for
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -30,8 +31,10 @@ type driver struct {
 	published map[string]map[string]bool // by volume, the target paths
 	last      *csi.NodePublishVolumeRequest
 	calls     strings.Builder
-	fails     string   // the call that is refused
-	notes     []string // what the kubelet said of the registration
+	fails     string // the call that is refused
+	failsWith codes.Code
+	lostSlots atomic.Int64 // of the seven for volumes
+	notes     []string     // what the kubelet said of the registration
 }
 
 // serve puts the driver's socket into the kubelet's registry until the test
@@ -70,7 +73,7 @@ func (d *driver) NotifyRegistrationStatus(_ context.Context, s *registration.Reg
 
 func (d *driver) NodeGetInfo(context.Context, *csi.NodeGetInfoRequest) (*csi.NodeGetInfoResponse, error) {
 	return &csi.NodeGetInfoResponse{
-		NodeId: "id-of-n1", MaxVolumesPerNode: 7, AccessibleTopology: &csi.Topology{Segments: map[string]string{"example.test/rack": "r1"}},
+		NodeId: "id-of-n1", MaxVolumesPerNode: 7 - d.lostSlots.Load(), AccessibleTopology: &csi.Topology{Segments: map[string]string{"example.test/rack": "r1"}},
 	}, nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -57,6 +58,8 @@ type Mounted struct {
 	// Path is a directory, or a device if Block is set.
 	Path  string
 	Block bool
+	// Driver is the name of the driver.
+	Driver string
 	// SetGroup is set if the kubelet has to give the files to the pod's
 	// fsGroup: the driver's policy allows it, and the driver has not done it.
 	SetGroup bool
@@ -95,7 +98,7 @@ func (p *Plugins) Mount(ctx context.Context, req Request) (Mounted, error) {
 	key := m.record.volumeKey()
 	p.volumes.LockKey(key)
 	defer func() { _ = p.volumes.UnlockKey(key) }() // locked above
-	out := Mounted{Path: m.mountTarget(p), Block: m.record.Block, SetGroup: m.setsGroup()}
+	out := Mounted{Path: m.mountTarget(p), Block: m.record.Block, Driver: m.record.Driver, SetGroup: m.setsGroup()}
 	if out.Shared, err = p.isUsed(key, m.dir); err != nil {
 		return Mounted{}, err
 	}
@@ -110,8 +113,9 @@ func (p *Plugins) Mount(ctx context.Context, req Request) (Mounted, error) {
 	if err != nil {
 		return Mounted{}, err
 	}
-	if records[m.dir] != nil && !republish && isPublished(out.Path, out.Block) {
-		out.Remounted = true
+	_, unmounted := p.unmountedTargets.Load(out.Path)
+	out.Remounted = records[m.dir] != nil && (unmounted || isPublished(out.Path, out.Block))
+	if out.Remounted && !republish {
 		return out, nil
 	}
 	publishContext, err := p.readAttachment(ctx, m)
@@ -126,12 +130,20 @@ func (p *Plugins) Mount(ctx context.Context, req Request) (Mounted, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if m.record.Staged {
+	if m.record.Staged && !out.Remounted {
 		if err := p.stageVolume(ctx, m, publishContext); err != nil {
+			if records[m.dir] == nil && isRefusal(err) { // there is nothing to undo
+				err = errors.Join(err, os.Remove(filepath.Join(m.dir, recordFile)))
+			}
 			return Mounted{}, err
 		}
 	}
 	return out, p.publishVolume(ctx, m, publishContext)
+}
+
+// isRefusal reports whether a driver's error means that it has not begun with the call.
+func isRefusal(err error) bool {
+	return slices.Contains([]codes.Code{codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.Unauthenticated}, status.Code(err))
 }
 
 // prepareMount finds the driver and collects the parameters of its calls.
@@ -227,7 +239,7 @@ func (p *Plugins) readAttachment(ctx context.Context, m *mounting) (map[string]s
 	case a.DeletionTimestamp != nil:
 		return nil, fmt.Errorf("volume attachment %s is being deleted", name)
 	case a.Status.AttachError != nil:
-		return nil, fmt.Errorf("volume is not attached: %s", a.Status.AttachError.Message)
+		return nil, p.explainAttachError(ctx, m, a.Status.AttachError)
 	case !a.Status.Attached:
 		return nil, fmt.Errorf("volume attachment %s is being worked on", name)
 	}
@@ -294,6 +306,9 @@ func (p *Plugins) publishVolume(ctx context.Context, m *mounting, publishContext
 		return fmt.Errorf("make target path: %w", err)
 	}
 	_, err = m.driver.node.NodePublishVolume(ctx, req)
+	if err == nil && !isPublished(req.TargetPath, m.record.Block) {
+		p.unmountedTargets.Store(req.TargetPath, true)
+	}
 	return driverError("NodePublishVolume", err)
 }
 
@@ -303,8 +318,7 @@ func driverError(call string, err error) error {
 	if err == nil {
 		return nil
 	}
-	s := status.Convert(err)
-	return fmt.Errorf("%s: rpc error: code = %s desc = %s", call, s.Code(), s.Message())
+	return fmt.Errorf("%s: %w", call, status.Convert(err).Err())
 }
 
 // mountTarget returns the path at which the driver publishes the volume for the

@@ -73,7 +73,12 @@ func (r *volumeRecord) writeTo(dir string) error {
 // readRecords returns the records of a pod's volumes by their directories. One
 // that is no record is as none: the driver is asked only after it was written.
 func (p *Plugins) readRecords(uid types.UID) (map[string]*volumeRecord, error) {
-	files, err := filepath.Glob(filepath.Join(p.podDir(uid), "*", recordFile))
+	return p.readRecordsIn(p.podDir(uid))
+}
+
+// readRecordsIn returns the records in the directories that dir has.
+func (p *Plugins) readRecordsIn(dir string) (map[string]*volumeRecord, error) {
+	files, err := filepath.Glob(filepath.Join(dir, "*", recordFile))
 	if err != nil {
 		return nil, fmt.Errorf("list volumes of pod: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/fsnotify/fsnotify"
@@ -22,10 +23,20 @@ const (
 	registerRetryMax = 30 * time.Second
 )
 
+// pruneDelay is the time that drivers have to register again, after their start or the
+// kubelet's, before the scheduler is told that they have gone.
+const pruneDelay = 30 * time.Second
+
 // Run registers drivers when their sockets appear in the registry, and forgets
 // them when the sockets disappear, until ctx ends.
 func (p *Plugins) Run(ctx context.Context) error {
 	defer p.closeAll()
+	var chores sync.WaitGroup
+	defer chores.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	chores.Go(func() { p.unstaging.run(ctx, p.unstageDeferred) })
+	chores.Go(func() { p.limits.run(ctx, p.refreshLimits) })
 	if err := os.MkdirAll(p.registryDir(), 0o750); err != nil {
 		return fmt.Errorf("make plugin registry: %w", err)
 	}
@@ -39,6 +50,8 @@ func (p *Plugins) Run(ctx context.Context) error {
 	}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	prune := time.NewTimer(pruneDelay)
+	defer prune.Stop()
 	wait := registerRetry
 	for {
 		select {
@@ -48,10 +61,15 @@ func (p *Plugins) Run(ctx context.Context) error {
 			wait = registerRetry
 		case err := <-w.Errors:
 			p.cfg.Log.WarnContext(ctx, "plugin registry not watched", "err", err)
+		case <-prune.C:
+			if err := p.pruneNodeInfo(ctx); err != nil {
+				p.cfg.Log.DebugContext(ctx, "CSINode may name drivers that have gone", "err", err)
+				prune.Reset(pruneDelay)
+			}
 		case <-timer.C:
 		}
 		timer.Stop()
-		if !p.syncRegistry(ctx) {
+		if !p.syncRegistry(ctx, prune) {
 			timer.Reset(wait)
 			wait = min(2*wait, registerRetryMax)
 		}
@@ -60,8 +78,8 @@ func (p *Plugins) Run(ctx context.Context) error {
 
 // syncRegistry compares the registered drivers with the sockets in the
 // registry. It reports whether everything succeeded; otherwise it has to be
-// called again.
-func (p *Plugins) syncRegistry(ctx context.Context) (done bool) {
+// called again. It sets prune when a driver has gone.
+func (p *Plugins) syncRegistry(ctx context.Context, prune *time.Timer) (done bool) {
 	sockets, err := listSockets(p.registryDir())
 	if err != nil {
 		p.cfg.Log.WarnContext(ctx, "plugin registry not read", "err", err)
@@ -73,14 +91,11 @@ func (p *Plugins) syncRegistry(ctx context.Context) (done bool) {
 			delete(sockets, d.socket)
 			continue
 		}
-		// Its successor may be there already: then only the connection changes.
 		p.forgetDriver(d.name)
-		if _, ok := sockets[d.socket]; ok {
-			continue
-		}
-		if err := p.removeNodeInfo(ctx, d.name); err != nil {
-			p.cfg.Log.WarnContext(ctx, "CSINode still names a driver that has gone", "driver", d.name, "err", err)
-			done = false
+		if _, successor := sockets[d.socket]; successor {
+			prune.Reset(pruneDelay)
+		} else {
+			prune.Reset(0)
 		}
 	}
 	for socket, since := range sockets {
@@ -144,6 +159,8 @@ func (p *Plugins) registerPlugin(ctx context.Context, socket string, since time.
 	}
 	if err == nil {
 		p.cfg.Log.InfoContext(ctx, "storage driver registered", "driver", info.Name)
+		p.unstaging.wakeAfter(unstageRetry)
+		p.limits.wakeAfter(limitPeriod)
 		p.cfg.Registered()
 	}
 	return err

@@ -1,11 +1,13 @@
 package csi_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -54,10 +56,10 @@ func (d *driver) intercept(ctx context.Context, req any, info *grpc.UnaryServerI
 	d.mu.Lock()
 	// The text format of messages varies its spaces on purpose.
 	fmt.Fprintln(&d.calls, call, strings.Join(strings.Fields(fmt.Sprint(req)), " "))
-	fails := d.fails == call
+	fails, code := d.fails == call, d.failsWith
 	d.mu.Unlock()
 	if fails {
-		return nil, status.Error(codes.Internal, "the driver failed")
+		return nil, status.Error(code, "the driver failed")
 	}
 	return handle(ctx, req)
 }
@@ -81,7 +83,10 @@ var longHash = regexp.MustCompile(`([0-9a-f]{6})[0-9a-f]{58}`)
 //	problems POD             what is wrong with them
 //	attach VOLUME METADATA   the attacher has attached the volume to the node
 //	in-use                   the kubelet writes the Node's volumesInUse
-//	fail [CALL]              the driver refuses this call from now on
+//	fail [CALL [CODE]]       the driver refuses this call from now on
+//	exhaust VOLUME           the attacher finds that the node can have one volume less
+//	limit                    how many it can have, as the scheduler is told
+//	retry                    the time has come to unstage what could not be
 //	restart                  a new kubelet takes over
 func TestWhatADriverIsAskedToDo(t *testing.T) {
 	transcript.Run(t, "testdata/*.txt", func(t *testing.T, s scenario) transcript.Command {
@@ -167,7 +172,14 @@ func (n *node) do(t *testing.T, s *scenario, words []string) (string, error) {
 		n.driver.mu.Lock()
 		defer n.driver.mu.Unlock()
 		n.driver.fails = args[0]
-		return "", nil
+		return "", n.driver.failsWith.UnmarshalJSON([]byte(strconv.Quote(cmp.Or(args[1], "INTERNAL"))))
+	case "exhaust":
+		return "", n.exhaustSlots(t.Context(), args[0])
+	case "limit":
+		c, err := n.client.StorageV1().CSINodes().Get(t.Context(), "n1", metav1.GetOptions{})
+		return strconv.Itoa(int(*c.Spec.Drivers[0].Allocatable.Count)), err
+	case "retry":
+		return fmt.Sprint("again after ", n.UnstageDeferred(t.Context())), nil
 	case "restart":
 		n.stopKubelet()
 		n.startKubelet(t)
@@ -175,4 +187,12 @@ func (n *node) do(t *testing.T, s *scenario, words []string) (string, error) {
 	default:
 		return "", fmt.Errorf("unknown command %s", words[0])
 	}
+}
+
+func (n *node) exhaustSlots(ctx context.Context, volume string) error {
+	n.driver.lostSlots.Add(1)
+	a := &storagev1.VolumeAttachment{ObjectMeta: metav1.ObjectMeta{Name: attachment.Name("handle-of-"+volume, driverName, "n1")}}
+	a.Status.AttachError = &storagev1.VolumeError{Message: "no slot is free", ErrorCode: new(int32(codes.ResourceExhausted))}
+	_, err := n.client.StorageV1().VolumeAttachments().Create(ctx, a, metav1.CreateOptions{})
+	return err
 }

@@ -41,6 +41,7 @@ func (p *Plugins) unmountVolume(ctx context.Context, dir string, r *volumeRecord
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	target := p.targetPath(dir, r, uid)
+	p.unmountedTargets.Delete(target)
 	_, err = d.node.NodeUnpublishVolume(ctx, &csi.NodeUnpublishVolumeRequest{VolumeId: r.Handle, TargetPath: target})
 	if err != nil {
 		return driverError("NodeUnpublishVolume", err)
@@ -55,35 +56,18 @@ func (p *Plugins) unmountVolume(ctx context.Context, dir string, r *volumeRecord
 	}
 	if r.Staged {
 		used, err := p.isUsed(r.volumeKey(), dir)
+		if !used {
+			// The pod of an attached volume stays: who drains a node takes the end of its pods
+			// for the time at which their disks may go elsewhere.
+			if err = p.unstageVolume(ctx, d, r); err != nil && !r.Attached {
+				err = p.deferUnstage(ctx, r, err)
+			}
+		}
 		if err != nil {
 			return err
 		}
-		if !used {
-			if err := p.unstageVolume(ctx, d, r); err != nil {
-				return err
-			}
-		}
 	}
-	if err := os.RemoveAll(dir); err != nil {
-		return fmt.Errorf("remove record of volume: %w", err)
-	}
-	if r.Attached {
-		p.cfg.InUseChanged()
-	}
-	return nil
-}
-
-// unstageVolume removes the mount that the node's pods shared.
-func (p *Plugins) unstageVolume(ctx context.Context, d *driver, r *volumeRecord) error {
-	path := p.stagingPath(r)
-	_, err := d.node.NodeUnstageVolume(ctx, &csi.NodeUnstageVolumeRequest{VolumeId: r.Handle, StagingTargetPath: path})
-	if err != nil {
-		return driverError("NodeUnstageVolume", err)
-	}
-	if err := removeMountPoint(path); err != nil || r.Block {
-		return err
-	}
-	return removeMountPoint(filepath.Dir(path))
+	return p.removeRecord(dir, r)
 }
 
 // removeMountPoint removes an empty mount point.

@@ -58,7 +58,7 @@ func Services(pod *corev1.Pod, ips []string) []lb.Service {
 	}
 	var out []lb.Service
 	for _, p := range List(pod) {
-		proto, ok := map[corev1.Protocol]lb.Protocol{"": lb.TCP, corev1.ProtocolTCP: lb.TCP, corev1.ProtocolUDP: lb.UDP, corev1.ProtocolSCTP: lb.SCTP}[p.Protocol]
+		proto, ok := lb.ParseProtocol(p.Protocol)
 		if !ok {
 			continue
 		}

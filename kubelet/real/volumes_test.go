@@ -6,23 +6,25 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/containerd/containerd/v2/core/mount"
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// aDisk is a block device of this machine, read-only for who gets it.
-func aDisk(t *testing.T) string {
+// attachDisk returns a block device of the test's own. It must be called before the node is
+// made, so that the node's pods have ended when the device goes.
+func attachDisk(t *testing.T) string {
 	t.Helper()
-	found, err := filepath.Glob("/sys/class/block/*")
-	must(t, err)
-	for _, d := range found {
-		if info, err := os.Stat(filepath.Join("/dev", filepath.Base(d))); err == nil && info.Mode()&os.ModeDevice != 0 {
-			return filepath.Join("/dev", filepath.Base(d))
-		}
+	needs(t)
+	file := filepath.Join(t.TempDir(), "disk")
+	must(t, os.WriteFile(file, make([]byte, 1<<20), 0o600))
+	device, err := mount.AttachLoopDevice(file)
+	if err != nil {
+		t.Skipf("this machine has no loop devices: %v", err)
 	}
-	t.Skip("this machine has no block device")
-	return ""
+	t.Cleanup(func() { must(t, mount.DetachLoopDevice(device)) })
+	return device
 }
 
 // claim makes a bound claim of a volume of this node.
@@ -43,8 +45,8 @@ func (n *node) claim(name string, edit func(*corev1.PersistentVolumeSpec)) {
 }
 
 func TestVolumesOfEveryKindReachTheContainer(t *testing.T) {
+	disk, dir := attachDisk(t), t.TempDir()
 	n := newNode(t)
-	disk, dir := aDisk(t), t.TempDir()
 	block := corev1.PersistentVolumeBlock
 	n.claim("raw", func(s *corev1.PersistentVolumeSpec) {
 		s.Local, s.VolumeMode = &corev1.LocalVolumeSource{Path: disk}, &block

@@ -64,10 +64,10 @@ func podStats(p *runtimeapi.PodSandboxStats) stats.PodStats {
 	if l == nil {
 		return out
 	}
-	out.CPU, out.Memory = cpuStats(l.Cpu), memoryStats(l.Memory)
+	out.CPU, out.Memory, out.IO = cpuStats(l.Cpu), memoryStats(l.Memory), ioStats(l.Io)
 	for _, c := range l.Containers {
 		out.Containers = append(out.Containers, stats.ContainerStats{
-			Name: c.Attributes.GetMetadata().GetName(), CPU: cpuStats(c.Cpu), Memory: memoryStats(c.Memory), Rootfs: layerStats(c.WritableLayer),
+			Name: c.Attributes.GetMetadata().GetName(), CPU: cpuStats(c.Cpu), Memory: memoryStats(c.Memory), IO: ioStats(c.Io), Rootfs: layerStats(c.WritableLayer),
 		})
 	}
 	if n := l.Network; n != nil {
@@ -99,7 +99,7 @@ func cpuStats(c *runtimeapi.CpuUsage) *stats.CPUStats {
 	if c == nil {
 		return nil
 	}
-	return &stats.CPUStats{Time: nanoTime(c.Timestamp), UsageNanoCores: uint64Pointer(c.UsageNanoCores), UsageCoreNanoSeconds: uint64Pointer(c.UsageCoreNanoSeconds)}
+	return &stats.CPUStats{Time: nanoTime(c.Timestamp), UsageNanoCores: uint64Pointer(c.UsageNanoCores), UsageCoreNanoSeconds: uint64Pointer(c.UsageCoreNanoSeconds), PSI: pressureStats(c.Psi)}
 }
 
 func memoryStats(m *runtimeapi.MemoryUsage) *stats.MemoryStats {
@@ -108,8 +108,26 @@ func memoryStats(m *runtimeapi.MemoryUsage) *stats.MemoryStats {
 	}
 	return &stats.MemoryStats{
 		Time: nanoTime(m.Timestamp), AvailableBytes: uint64Pointer(m.AvailableBytes), UsageBytes: uint64Pointer(m.UsageBytes), WorkingSetBytes: uint64Pointer(m.WorkingSetBytes),
-		RSSBytes: uint64Pointer(m.RssBytes), PageFaults: uint64Pointer(m.PageFaults), MajorPageFaults: uint64Pointer(m.MajorPageFaults),
+		RSSBytes: uint64Pointer(m.RssBytes), PageFaults: uint64Pointer(m.PageFaults), MajorPageFaults: uint64Pointer(m.MajorPageFaults), PSI: pressureStats(m.Psi),
 	}
+}
+
+func ioStats(u *runtimeapi.IoUsage) *stats.IOStats {
+	if u == nil {
+		return nil
+	}
+	return &stats.IOStats{Time: nanoTime(u.Timestamp), PSI: pressureStats(u.Psi)}
+}
+
+// pressureStats converts for how long processes waited for a resource; cgroup v1 does not say.
+func pressureStats(p *runtimeapi.PsiStats) *stats.PSIStats {
+	if p == nil {
+		return nil
+	}
+	convert := func(d *runtimeapi.PsiData) stats.PSIData {
+		return stats.PSIData{Total: d.GetTotal(), Avg10: d.GetAvg10(), Avg60: d.GetAvg60(), Avg300: d.GetAvg300()}
+	}
+	return &stats.PSIStats{Full: convert(p.Full), Some: convert(p.Some)}
 }
 
 // nodeUsage returns the machine's CPU time in nanoseconds and its used memory

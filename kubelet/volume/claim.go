@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/ephemeral"
 	storage "k8s.io/component-helpers/storage/volume"
+	"k8s.io/utils/ptr"
 
 	"skein.dev/skein/kubelet/csi"
 	"skein.dev/skein/kubelet/spec"
@@ -46,10 +47,10 @@ func (s *Set) mountClaim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume)
 	case pv.Spec.CSI != nil && s.cfg.CSI != nil:
 		req := csi.Request{Pod: pod, Volume: pv, ReadOnly: readOnly}
 		if m, err = s.mountCSI(ctx, req); err == nil {
-			m.stale = s.expandCSI(ctx, c, pv, m.place, req)
+			m.stale = s.expandCSI(ctx, c, req)
 		}
 	case block:
-		m.place, err = s.ensureBlockDevice(pod, pv)
+		m.place, err = s.ensureBlockDevice(ctx, pod, pv)
 	case pv.Spec.HostPath != nil && len(pv.Spec.MountOptions) > 0:
 		err = errors.New("mount options are not supported for this volume type")
 	case pv.Spec.HostPath != nil:
@@ -62,6 +63,11 @@ func (s *Set) mountClaim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume)
 		var dir string
 		if dir, _, err = s.registerVolumeUse(pod, pv, "nfs"); err == nil {
 			m.place, err = mountNFS(ctx, pv.Spec.NFS, dir, pv.Spec.MountOptions, readOnly)
+		}
+	case pv.Spec.ISCSI != nil:
+		d := diskMount{volume: pv.Name, options: pv.Spec.MountOptions, readOnly: readOnly || pv.Spec.ISCSI.ReadOnly}
+		if d.dir, d.shared, err = s.registerVolumeUse(pod, pv, "iscsi"); err == nil {
+			m, err = s.mountISCSI(ctx, pod, pv.Spec.ISCSI, d)
 		}
 	default:
 		err = errNoDriver(pv.Spec.PersistentVolumeSource)
@@ -124,13 +130,21 @@ func (s *Set) registerVolumeUse(pod *corev1.Pod, pv *corev1.PersistentVolume, ki
 }
 
 // ensureBlockDevice provides a persistent volume as a raw block device.
-func (s *Set) ensureBlockDevice(pod *corev1.Pod, pv *corev1.PersistentVolume) (Place, error) {
+func (s *Set) ensureBlockDevice(ctx context.Context, pod *corev1.Pod, pv *corev1.PersistentVolume) (Place, error) {
+	_, _, err := s.registerVolumeUse(pod, pv, "block")
+	if err != nil {
+		return Place{}, err
+	}
 	var path string
 	switch {
 	case pv.Spec.Local != nil:
 		path = pv.Spec.Local.Path
 	case pv.Spec.HostPath != nil:
 		path = pv.Spec.HostPath.Path
+	case pv.Spec.ISCSI != nil:
+		if path, err = s.attachISCSI(ctx, pod, pv.Name, pv.Spec.ISCSI); err != nil {
+			return Place{}, err
+		}
 	default:
 		return Place{}, errNoDriver(pv.Spec.PersistentVolumeSource)
 	}
@@ -141,30 +155,35 @@ func (s *Set) ensureBlockDevice(pod *corev1.Pod, pv *corev1.PersistentVolume) (P
 	if err != nil {
 		return Place{}, err
 	}
-	_, _, err = s.registerVolumeUse(pod, pv, "block")
-	return Place{Host: path, Device: true}, err
+	return Place{Host: path, Device: true}, nil
 }
 
 // mountLocal mounts a local volume for the pod. It applies the pod's fsGroup
 // unless other pods use the volume.
 func (s *Set) mountLocal(ctx context.Context, pod *corev1.Pod, pv *corev1.PersistentVolume, readOnly bool) (ensuredVolume, error) {
-	flags, err := mountFlags(pv.Spec.MountOptions)
-	if err != nil {
-		return ensuredVolume{}, err
-	}
 	dir, shared, err := s.registerVolumeUse(pod, pv, "local-volume")
 	if err != nil {
 		return ensuredVolume{}, err
 	}
 	m := ensuredVolume{place: Place{Host: dir}}
-	if mounted, err := isMount(dir); err != nil || mounted {
+	mounted, err := isMount(dir)
+	if err != nil {
 		return m, err
 	}
 	path := pv.Spec.Local.Path
 	kind, err := hostType(path)
-	if err == nil && kind != corev1.HostPathDirectory {
-		err = fmt.Errorf("%s is not a directory, it's a %s: this node does not format devices", path, kind)
+	switch {
+	case mounted && (err != nil || kind == corev1.HostPathDirectory):
+		return m, nil //nolint:nilerr // the pod has it, whatever became of the path
+	case err != nil:
+		return m, err
+	case kind == corev1.HostPathBlockDev:
+		d := diskMount{volume: pv.Name, dir: dir, fsType: ptr.Deref(pv.Spec.Local.FSType, ""), options: pv.Spec.MountOptions, shared: shared}
+		return s.mountDisk(ctx, pod, d, func() (string, error) { return path, nil })
+	case kind != corev1.HostPathDirectory:
+		return m, fmt.Errorf("%s is neither a directory nor a block device, it's a %s", path, kind)
 	}
+	flags, err := mountFlags(pv.Spec.MountOptions)
 	if err != nil {
 		return ensuredVolume{}, err
 	}

@@ -1,6 +1,7 @@
 package volume_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,6 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"skein.dev/skein/kubelet/volume"
 )
 
 // persistent is a volume of this node.
@@ -127,7 +130,7 @@ func TestClaimsThatAPodCannotHave(t *testing.T) {
 		MatchExpressions: []corev1.NodeSelectorRequirement{{Key: "host", Operator: corev1.NodeSelectorOpIn, Values: []string{"b"}}},
 	}}}}
 	for want, edit := range map[string]func(*corev1.PersistentVolumeSpec){
-		"this node has no driver for volumes of type iscsi":               func(s *corev1.PersistentVolumeSpec) { s.ISCSI = &corev1.ISCSIPersistentVolumeSource{} },
+		"this node has no driver for volumes of type fc":                  func(s *corev1.PersistentVolumeSpec) { s.FC = &corev1.FCVolumeSource{} },
 		"this node has no driver for volumes of type csi":                 func(s *corev1.PersistentVolumeSpec) { s.CSI = &corev1.CSIPersistentVolumeSource{Driver: "x"} },
 		"volume v has volumeMode Block, but is specified in volumeMounts": func(s *corev1.PersistentVolumeSpec) { localVolume(dir)(s); s.VolumeMode = &block },
 		"no matching NodeSelectorTerms":                                   func(s *corev1.PersistentVolumeSpec) { localVolume(dir)(s); s.NodeAffinity = elsewhere },
@@ -184,8 +187,65 @@ func TestABlockVolumeIsADevice(t *testing.T) {
 	}
 }
 
+func TestALocalVolumeOnADeviceIsFormattedOnce(t *testing.T) {
+	needMounts(t)
+	disk := filepath.Join(t.TempDir(), "disk")
+	if err := errors.Join(os.WriteFile(disk, nil, 0o600), os.Truncate(disk, 16<<20)); err != nil {
+		t.Fatal(err)
+	}
+	loop, err := mount.AttachLoopDevice(disk)
+	if err != nil {
+		t.Skipf("this machine has no loop devices: %v", err)
+	}
+	t.Cleanup(func() { _ = mount.DetachLoopDevice(loop) }) // gone by then, unless the test has failed
+	s, _ := open(t, &cluster{volumes: map[string]*corev1.PersistentVolume{"c": persistent("pv", localVolume(loop))}})
+	gid := int64(1234)
+	ensure := func(uid types.UID) string {
+		t.Helper()
+		p := claiming(uid, "c")
+		p.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: &gid}
+		st, err := s.Ensure(t.Context(), p)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return st.Places["v"].Host
+	}
+	first := ensure("u1")
+	if g := group(t, first); g != 1234 {
+		t.Errorf("it belongs to group %d", g)
+	}
+	write(t, filepath.Join(first, "file"))
+	if second := ensure("u2"); !exists(filepath.Join(second, "file")) { // while the first has it
+		t.Error("the second pod does not see what the first has written")
+	}
+	for _, uid := range []types.UID{"u1", "u2"} {
+		if err := s.Remove(t.Context(), uid); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if third := ensure("u3"); !exists(filepath.Join(third, "file")) {
+		t.Error("the volume has been formatted again")
+	}
+	if err := s.Remove(t.Context(), "u3"); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // The kernel lets every process detach a loop device that it can open.
 func TestAPodThatDetachesItsDeviceGetsNobodyElsesVolume(t *testing.T) {
+	t.Run("until the pod ends", func(t *testing.T) {
+		testHeldDevice(t, func(s *volume.Set) error { return s.Release(t.Context(), "u") })
+	})
+	t.Run("until the peer is stopped with all its pods", func(t *testing.T) {
+		testHeldDevice(t, func(s *volume.Set) error {
+			root := filepath.Dir(s.PodDir("u"))
+			return errors.Join(volume.ReleaseDevices(root), volume.UnmountBelow(root))
+		})
+	})
+}
+
+func testHeldDevice(t *testing.T, release func(*volume.Set) error) {
+	t.Helper()
 	needMounts(t)
 	disk := filepath.Join(t.TempDir(), "disk")
 	if err := os.WriteFile(disk, make([]byte, 1<<20), 0o600); err != nil {
@@ -218,7 +278,7 @@ func TestAPodThatDetachesItsDeviceGetsNobodyElsesVolume(t *testing.T) {
 	if got := shown(); got != disk {
 		t.Errorf("the pod's device shows %q by now", got)
 	}
-	if err := s.Release(t.Context(), p.UID); err != nil {
+	if err := release(s); err != nil {
 		t.Fatal(err)
 	}
 	if got := shown(); got == disk {

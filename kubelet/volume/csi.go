@@ -2,9 +2,7 @@ package volume
 
 import (
 	"context"
-	"fmt"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -27,24 +25,10 @@ func (s *Set) mountCSI(ctx context.Context, req csi.Request) (ensuredVolume, err
 	if err != nil {
 		return ensuredVolume{}, err //nolint:wrapcheck // says what was asked of the driver
 	}
-	v := ensuredVolume{place: Place{Host: m.Path, Device: m.Block, ReadOnly: req.ReadOnly}, renewAt: m.Next}
+	v := ensuredVolume{place: Place{Host: m.Path, Device: m.Block, Driver: m.Driver, ReadOnly: req.ReadOnly}, renewAt: m.Next}
 	// A kubelet that died in the middle has left the root to its old group.
 	if group := fsGroup(req.Pod); m.SetGroup && (!m.Remounted || !hasGroup(m.Path, int(*group))) {
 		v.note = s.applyFSGroup(ctx, req.Pod, req.VolumeName(), m.Path, int(*group), m.Shared)
 	}
 	return v, nil
-}
-
-// expandCSI completes the resize of a claim: the controller has grown the
-// volume, and now its file system is grown.
-func (s *Set) expandCSI(ctx context.Context, c *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, place Place, req csi.Request) error {
-	want, have := pv.Spec.Capacity[corev1.ResourceStorage], c.Status.Capacity[corev1.ResourceStorage]
-	if want.Cmp(have) <= 0 || place.ReadOnly {
-		return nil
-	}
-	got, err := s.cfg.CSI.Expand(ctx, req, want)
-	if err != nil {
-		return fmt.Errorf("expand volume: %w", err)
-	}
-	return s.cfg.Objects.Expanded(ctx, c, got) //nolint:wrapcheck // names the claim
 }

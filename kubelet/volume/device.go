@@ -47,8 +47,28 @@ func (s *Set) holdDevice(uid types.UID, volume, device string) error {
 	return wrapError("hold device", holder.Close())
 }
 
+// ReleaseDevices lets go of the raw block volumes of all pods in root, the directory of a
+// kubelet's pods, whose containers have ended. It must be called before that is unmounted, and
+// with the path that the kubelet had.
+func ReleaseDevices(root string) error {
+	s := &Set{cfg: Config{Root: root}}
+	uids, err := s.Pods()
+	for _, uid := range uids {
+		err = errors.Join(err, s.detachHolders(uid))
+	}
+	return err
+}
+
 // releaseDevices undoes holdDevice for all volumes of a pod.
 func (s *Set) releaseDevices(uid types.UID) error {
+	if err := s.detachHolders(uid); err != nil {
+		return err
+	}
+	return removeTree(s.deviceDir(uid))
+}
+
+// detachHolders detaches the loop devices that holdDevice has made. It writes nothing to a disk.
+func (s *Set) detachHolders(uid types.UID) error {
 	holders, err := findLoopsBelow(s.deviceDir(uid))
 	if err != nil {
 		return err
@@ -58,7 +78,7 @@ func (s *Set) releaseDevices(uid types.UID) error {
 			return fmt.Errorf("release device: %w", err)
 		}
 	}
-	return removeTree(s.deviceDir(uid))
+	return nil
 }
 
 // findLoopsBelow returns the loop devices that show files below dir, by the files' paths

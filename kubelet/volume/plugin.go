@@ -22,6 +22,8 @@ func PluginName(v *corev1.VolumeSource) string {
 		return "kubernetes.io/image"
 	case v.NFS != nil:
 		return "kubernetes.io/nfs"
+	case v.ISCSI != nil:
+		return "kubernetes.io/iscsi"
 	}
 	return "kubernetes.io/csi"
 }

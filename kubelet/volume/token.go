@@ -29,6 +29,7 @@ type tokenKey struct {
 // tokenState is a token with its times.
 type tokenState struct {
 	value   []byte
+	made    time.Time
 	renewAt time.Time
 	expires time.Time
 }
@@ -54,13 +55,13 @@ func (s *Set) ensureToken(ctx context.Context, pod *corev1.Pod, volume string, p
 		key.seconds = *p.ExpirationSeconds
 	}
 	s.mu.Lock()
-	have := s.tokens[key]
+	have, worthless := s.tokens[key], s.worthlessTokens
 	s.mu.Unlock()
 	now := time.Now()
 	if have.value == nil {
 		have = readToken(filepath.Join(s.secretDir(pod, "projected", volume), p.Path))
 	}
-	if now.Before(have.renewAt) {
+	if now.Before(have.renewAt) && have.made.After(worthless) {
 		return have.value, have.renewAt, nil
 	}
 	req := &authv1.TokenRequest{Spec: authv1.TokenRequestSpec{
@@ -82,11 +83,19 @@ func (s *Set) ensureToken(ctx context.Context, pod *corev1.Pod, volume string, p
 	if expires.IsZero() {
 		expires = metav1.NewTime(now.Add(time.Duration(key.seconds) * time.Second))
 	}
-	have = tokenState{value: []byte(r.Status.Token), renewAt: tokenRenewalTime(now, expires.Time), expires: expires.Time}
+	have = tokenState{value: []byte(r.Status.Token), made: now, renewAt: tokenRenewalTime(now, expires.Time), expires: expires.Time}
 	s.mu.Lock()
 	s.tokens[key] = have
 	s.mu.Unlock()
 	return have.value, have.renewAt, nil
+}
+
+// RenewTokens has each token replaced at the next refresh that was made until now: the key
+// that signed it is no longer trusted.
+func (s *Set) RenewTokens() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.worthlessTokens = time.Now()
 }
 
 // tokenFile returns the file of a credential. Only the pod's user can read it,
@@ -143,5 +152,5 @@ func readToken(path string) tokenState {
 		return tokenState{}
 	}
 	made, expires := time.Unix(claims.Made, 0), time.Unix(claims.Expires, 0)
-	return tokenState{value: b, renewAt: tokenRenewalTime(made, expires), expires: expires}
+	return tokenState{value: b, made: made, renewAt: tokenRenewalTime(made, expires), expires: expires}
 }

@@ -19,11 +19,11 @@ import (
 
 	authv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
 	"skein.dev/skein/kubelet/csi"
+	"skein.dev/skein/kubelet/iscsi"
 	"skein.dev/skein/kubelet/spec"
 )
 
@@ -36,9 +36,8 @@ type Objects interface {
 	Token(ctx context.Context, namespace, account string, req *authv1.TokenRequest) (*authv1.TokenRequest, error)
 	// Claimed returns a claim and the persistent volume that it is bound to.
 	Claimed(ctx context.Context, namespace, claim string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume, error)
-	// Expanded writes down that the claim's volume and its file system have a
-	// new size.
-	Expanded(ctx context.Context, claim *corev1.PersistentVolumeClaim, size resource.Quantity) error
+	// UpdateClaimStatus writes the status of a claim, and returns the claim as it is then.
+	UpdateClaimStatus(ctx context.Context, claim *corev1.PersistentVolumeClaim) (*corev1.PersistentVolumeClaim, error)
 }
 
 // Config of a [Set].
@@ -76,6 +75,8 @@ type Place struct {
 	ReadOnly bool
 	// Device is set if Host is a raw block device.
 	Device bool
+	// Driver is the name of the CSI driver that has mounted it, if one has.
+	Driver string
 	// Files is set for volumes whose files the kubelet writes. The runtime
 	// cannot make mount points in them.
 	Files bool
@@ -103,14 +104,16 @@ const staleRetry = time.Minute
 // Set manages the volumes of all pods on the node. Its methods may be called
 // concurrently for different pods.
 type Set struct {
-	cfg Config
+	cfg   Config
+	iscsi *iscsi.Initiator
 
 	claimMu sync.Mutex // held while a persistent volume is registered for a pod
 
-	mu           sync.Mutex // guards the fields below
-	tokens       map[tokenKey]tokenState
-	certificates map[certKey]certificateState
-	places       map[types.UID]map[string]Place // that were made since the start
+	mu              sync.Mutex // guards the fields below
+	tokens          map[tokenKey]tokenState
+	worthlessTokens time.Time // those made until then are replaced
+	certificates    map[certKey]certificateState
+	places          map[types.UID]map[string]Place // that were made since the start
 	// mounted says that the file system in memory is there.
 	memoryMounted bool
 }
@@ -130,7 +133,7 @@ func New(cfg Config) (*Set, error) {
 	if cfg.NodeLabels == nil {
 		cfg.NodeLabels = func() map[string]string { return nil }
 	}
-	return &Set{cfg: cfg, tokens: map[tokenKey]tokenState{}, certificates: map[certKey]certificateState{}, places: map[types.UID]map[string]Place{}}, nil
+	return &Set{cfg: cfg, iscsi: iscsi.New(iscsi.Config{PodsDir: cfg.Root, Log: cfg.Log}), tokens: map[tokenKey]tokenState{}, certificates: map[certKey]certificateState{}, places: map[types.UID]map[string]Place{}}, nil
 }
 
 // PodDir returns the directory of one pod.
@@ -245,6 +248,8 @@ func (s *Set) ensureVolume(ctx context.Context, pod *corev1.Pod, v *corev1.Volum
 		place, err = ensureHostPath(v.HostPath)
 	case v.NFS != nil:
 		place, err = mountNFS(ctx, v.NFS, s.volumeDir(pod, "nfs", v.Name), nil, false)
+	case v.ISCSI != nil:
+		return s.mountISCSI(ctx, pod, persistISCSI(pod, v.ISCSI), diskMount{volume: v.Name, dir: s.volumeDir(pod, "iscsi", v.Name), readOnly: v.ISCSI.ReadOnly})
 	case v.PersistentVolumeClaim != nil || v.Ephemeral != nil:
 		return s.mountClaim(ctx, pod, v)
 	case v.CSI != nil && s.cfg.CSI != nil:
@@ -347,6 +352,9 @@ func (s *Set) Release(ctx context.Context, uid types.UID) error {
 		}
 	}
 	errs := []error{removeTree(filepath.Join(s.PodDir(uid), "volumes")), removeTree(s.podMemory(uid))}
+	if errs[0] == nil { // nothing is mounted any more
+		errs = append(errs, s.iscsi.Detach(ctx, uid))
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.places, uid)

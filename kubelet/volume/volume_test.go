@@ -17,7 +17,6 @@ import (
 	authv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
@@ -36,13 +35,10 @@ type cluster struct {
 	labels  map[string]string                   // of the node
 
 	allocatable corev1.ResourceList
-	expanded    []string // claims with their new size
 }
 
-// Expanded implements volume.Objects.
-func (c *cluster) Expanded(_ context.Context, claim *corev1.PersistentVolumeClaim, size resource.Quantity) error {
-	c.expanded = append(c.expanded, claim.Name+" "+size.String())
-	return nil
+func (*cluster) UpdateClaimStatus(_ context.Context, claim *corev1.PersistentVolumeClaim) (*corev1.PersistentVolumeClaim, error) {
+	return claim, nil
 }
 
 func (c *cluster) ConfigMap(_ context.Context, _, name string) (*corev1.ConfigMap, error) {

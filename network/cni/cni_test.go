@@ -143,9 +143,7 @@ func TestPodsOfOnePeerReachEachOtherAndTheHost(t *testing.T) {
 		}
 	}
 	// The host needs an address of its own to speak from.
-	m.Do(t, func() error {
-		return netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "node0"}})
-	})
+	m.Bridge(t, "node0")
 	m.Address(t, "node0", "192.0.2.1/32")
 	if got, err := ask(t, m.NS, b, netip.AddrPortFrom(addrOf(t, rb, 0), 81)); err != nil || got != "192.0.2.1" {
 		t.Errorf("host to pod: got %q, %v", got, err)
@@ -192,19 +190,43 @@ func advertise(t *testing.T, pod *nstest.NS) {
 	})
 }
 
+// leadTo has a pod send what is for the address to the interface with this MAC address.
+func leadTo(t *testing.T, pod *nstest.NS, to, mac string) {
+	t.Helper()
+	pod.Do(t, func() error {
+		l, err := netlink.LinkByName("eth0")
+		if err != nil {
+			return err
+		}
+		hw, err := net.ParseMAC(mac)
+		if err != nil {
+			return err
+		}
+		a := netip.MustParseAddr(to)
+		if err := netlink.NeighSet(&netlink.Neigh{LinkIndex: l.Attrs().Index, IP: a.AsSlice(), HardwareAddr: hw, State: netlink.NUD_PERMANENT}); err != nil {
+			return err
+		}
+		return netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: cni.HostNet(a)})
+	})
+}
+
 func TestAPodCannotTakeTheMachinesRoutesOrAnothersAddress(t *testing.T) {
 	m := newMachine(t, "10.244.3.0/24")
 	pod, r := m.add(t, "aaa")
 	var heard net.PacketConn
-	m.Do(t, func() error { return netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "node0"}}) })
+	m.Bridge(t, "node0")
 	m.Address(t, "node0", "192.0.2.1/32")
-	m.Do(t, func() (err error) { heard, err = net.ListenPacket("udp4", "192.0.2.1:99"); return err })
+	m.Address(t, "node0", "2001:db8::1/128")
+	m.Do(t, func() (err error) { heard, err = net.ListenPacket("udp", ":99"); return err })
 	defer heard.Close()
 	advertise(t, pod)
 	pod.Address(t, "eth0", "10.244.9.9/32")
-	for _, from := range []string{"10.244.9.9", addrOf(t, r, 0).String()} {
+	pod.Address(t, "eth0", "2001:db8::9/128")
+	leadTo(t, pod, "2001:db8::1", r.Interfaces[0].Mac)
+	for _, way := range [][2]string{{"2001:db8::9", "[2001:db8::1]:99"}, {"10.244.9.9", "192.0.2.1:99"}, {addrOf(t, r, 0).String(), "192.0.2.1:99"}} {
+		from, to := way[0], way[1]
 		pod.Do(t, func() error {
-			c, err := (&net.Dialer{LocalAddr: &net.UDPAddr{IP: net.ParseIP(from)}}).Dial("udp4", "192.0.2.1:99")
+			c, err := (&net.Dialer{LocalAddr: &net.UDPAddr{IP: net.ParseIP(from)}}).Dial("udp", to)
 			if err == nil {
 				_, err = c.Write([]byte(from))
 				_ = c.Close()
@@ -288,9 +310,7 @@ func TestAddAgainKeepsTheAddress(t *testing.T) {
 func TestFailedAddLeavesNothing(t *testing.T) {
 	m := newMachine(t, "10.244.3.0/24")
 	pod := nstest.New(t)
-	pod.Do(t, func() error {
-		return netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}})
-	})
+	pod.Bridge(t, "eth0")
 	if _, err := m.run(t, "ADD", "aaa", pod, m.conf(nil)); err == nil {
 		t.Fatal("ADD over an existing eth0 succeeded")
 	}

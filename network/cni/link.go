@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
@@ -93,7 +94,7 @@ func (p *vethPair) createLinks() error {
 		return fmt.Errorf("find veth %s: %w", p.host, err)
 	}
 	p.hostMAC = host.Attrs().HardwareAddr
-	if err := distrustLink(p.host); err != nil {
+	if err := p.distrustLink(); err != nil {
 		return err
 	}
 	in, err := netlink.NewHandleAt(target, unix.NETLINK_ROUTE)
@@ -121,9 +122,15 @@ func (p *vethPair) createLinks() error {
 
 // distrustLink has the machine take no routes from the pod, which by default the kernel
 // does: one router advertisement would lead the machine's IPv6 connections to the pod. Nor
-// does it take IPv4 packets with a sender that is not the pod. The pod does not run yet.
-func distrustLink(name string) error {
-	for path, value := range map[string]string{"ipv6/conf/" + name + "/accept_ra": "0", "ipv4/conf/" + name + "/rp_filter": "1"} {
+// does it take IPv4 packets with a sender that is not the pod, nor any IPv6 from a pod
+// without such an address; with one, package network checks the sender. The pod does not
+// run yet.
+func (p *vethPair) distrustLink() error {
+	settings := map[string]string{"ipv4/conf/" + p.host + "/rp_filter": "1", "ipv6/conf/" + p.host + "/accept_ra": "0"}
+	if !slices.ContainsFunc(p.addrs, netip.Addr.Is6) {
+		settings["ipv6/conf/"+p.host+"/disable_ipv6"] = "1"
+	}
+	for path, value := range settings {
 		err := os.WriteFile(filepath.Join("/proc/sys/net", path), []byte(value), 0o644)
 		if err != nil && !errors.Is(err, os.ErrNotExist) { // the machine may have no IPv6
 			return fmt.Errorf("set %s: %w", path, err)

@@ -12,6 +12,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 )
 
 // Protocol is an IP protocol number.
@@ -35,6 +37,20 @@ func (p Protocol) String() string {
 		return "SCTP"
 	}
 	return fmt.Sprintf("protocol %d", uint8(p))
+}
+
+// ParseProtocol returns the protocol that Kubernetes calls p; ok is false if it is none of
+// services.
+func ParseProtocol(p corev1.Protocol) (_ Protocol, ok bool) {
+	switch p {
+	case corev1.ProtocolTCP, "":
+		return TCP, true
+	case corev1.ProtocolUDP:
+		return UDP, true
+	case corev1.ProtocolSCTP:
+		return SCTP, true
+	}
+	return 0, false
 }
 
 // Front is an address and port that clients connect to.

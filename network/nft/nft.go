@@ -23,6 +23,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/network/flow"
 	"skein.dev/skein/network/lb"
@@ -84,9 +85,10 @@ func New(c Config) (*Table, error) {
 	return &Table{cfg: c}, nil
 }
 
-// openConn returns a connection and the function that closes it.
-func (t *Table) openConn() (*nftables.Conn, func(), error) {
-	h, err := ns.Open(t.cfg.NetNS)
+// openConn returns a connection to the network namespace at the path, and the function that
+// closes it.
+func openConn(netns string) (*nftables.Conn, func(), error) {
+	h, err := ns.Open(netns)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -106,7 +108,7 @@ func (t *Table) openConn() (*nftables.Conn, func(), error) {
 
 // Fronts returns the fronts that are in the kernel.
 func (t *Table) Fronts(context.Context) ([]lb.Front, error) {
-	c, done, err := t.openConn()
+	c, done, err := openConn(t.cfg.NetNS)
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +151,7 @@ func (f family) tableExists(c *nftables.Conn) (bool, error) {
 		return false, fmt.Errorf("list nftables tables: %w", err)
 	}
 	for _, t := range ts {
-		if t.Name == tableName {
+		if t.Name == f.table.Name {
 			return true, nil
 		}
 	}
@@ -195,7 +197,7 @@ func (t *Table) Apply(ctx context.Context, ch lb.Change) error {
 // whole or not at all. If it does not, part is split in two again and again
 // until the refused services are found, or *failures is used up.
 func (t *Table) writeLocked(part lb.Change, failures *int) ([]lb.Refused, error) {
-	c, done, err := t.openConn()
+	c, done, err := openConn(t.cfg.NetNS)
 	if err != nil {
 		return nil, err
 	}
@@ -248,13 +250,14 @@ func (t *Table) prepareTablesLocked(c *nftables.Conn) error {
 	if t.prepared {
 		return nil
 	}
-	for _, f := range bothFamilies() {
-		if err := f.writeBase(c, t.cfg); err != nil {
-			return err
+	err := t.writeBases(c)
+	if errors.Is(err, unix.EEXIST) { // the maps of another version have other types
+		if err = deleteTables(c); err == nil {
+			err = t.writeBases(c)
 		}
 	}
-	if err := c.Flush(); err != nil {
-		return fmt.Errorf("write nftables table %s: %w", tableName, err)
+	if err != nil {
+		return err
 	}
 	found, err := listFronts(c)
 	if err != nil {
@@ -285,6 +288,36 @@ func (t *Table) prepareTablesLocked(c *nftables.Conn) error {
 		}
 	}
 	t.prepared = true
+	return nil
+}
+
+// writeBases writes what does not depend on services.
+func (t *Table) writeBases(c *nftables.Conn) error {
+	for _, f := range bothFamilies() {
+		if err := f.writeBase(c, t.cfg); err != nil {
+			return err
+		}
+	}
+	if err := c.Flush(); err != nil {
+		return fmt.Errorf("write nftables table %s: %w", tableName, err)
+	}
+	return nil
+}
+
+// deleteTables deletes the tables that exist.
+func deleteTables(c *nftables.Conn) error {
+	for _, f := range bothFamilies() {
+		exists, err := f.tableExists(c)
+		if err != nil {
+			return err
+		}
+		if exists {
+			c.DelTable(f.table)
+		}
+	}
+	if err := c.Flush(); err != nil {
+		return fmt.Errorf("delete nftables tables: %w", err)
+	}
 	return nil
 }
 
@@ -417,23 +450,11 @@ func (t *Table) Reap(_ context.Context, services []lb.Service) error {
 func (t *Table) Clean(context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c, done, err := t.openConn()
+	c, done, err := openConn(t.cfg.NetNS)
 	if err != nil {
 		return err
 	}
 	defer done()
-	for _, f := range bothFamilies() {
-		exists, err := f.tableExists(c)
-		if err != nil {
-			return err
-		}
-		if exists {
-			c.DelTable(f.table)
-		}
-	}
 	t.prepared = false
-	if err := c.Flush(); err != nil {
-		return fmt.Errorf("delete nftables tables: %w", err)
-	}
-	return nil
+	return deleteTables(c)
 }

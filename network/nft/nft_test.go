@@ -267,7 +267,7 @@ func (w *world) limitBackends(t *testing.T, n uint32) {
 		table := c.AddTable(rawTable())
 		err = c.AddSet(&nftables.Set{
 			Table: table, Name: "backends", ID: 1, IsMap: true, Concatenation: true, Size: n,
-			KeyType:  nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeInteger),
+			KeyType:  nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeMark),
 			DataType: nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeInetService),
 		}, nil)
 		if err != nil {

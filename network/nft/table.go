@@ -56,10 +56,13 @@ type family struct {
 	size  uint32 // bytes of an address
 }
 
-func bothFamilies() []family {
+func bothFamilies() []family { return familiesOf(tableName) }
+
+// familiesOf returns the IPv4 and the IPv6 table of a name.
+func familiesOf(table string) []family {
 	return []family{
-		{&nftables.Table{Family: nftables.TableFamilyIPv4, Name: tableName}, 4},
-		{&nftables.Table{Family: nftables.TableFamilyIPv6, Name: tableName}, 16},
+		{&nftables.Table{Family: nftables.TableFamilyIPv4, Name: table}, 4},
+		{&nftables.Table{Family: nftables.TableFamilyIPv6, Name: table}, 16},
 	}
 }
 
@@ -108,11 +111,12 @@ func (f family) nodePortMap() *nftables.Set {
 
 // backendMap has the backends of all services. There is one map and few rules
 // that use it, because the kernel walks all maps to add one, all elements of a
-// map to let another rule use it, and all these rules to add an element.
+// map to let another rule use it, and all these rules to add an element. The number is a
+// mark for the nft program: Debian 12's ends in a failed assertion when it lists integers.
 func (f family) backendMap() *nftables.Set {
 	return &nftables.Set{
 		Table: f.table, Name: backendsMap, ID: backendsID, IsMap: true, Concatenation: true,
-		KeyType:  nftables.MustConcatSetType(f.addrType(), nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeInteger),
+		KeyType:  nftables.MustConcatSetType(f.addrType(), nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeMark),
 		DataType: f.backendType(),
 	}
 }

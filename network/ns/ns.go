@@ -6,9 +6,10 @@ package ns
 
 import (
 	"fmt"
-	"runtime"
 
 	"github.com/vishvananda/netns"
+
+	"skein.dev/skein/api/osthread"
 )
 
 // Do runs fn in the network namespace at path, or with an empty path in that
@@ -18,29 +19,19 @@ func Do(path string, fn func() error) error {
 	if path == "" {
 		return fn()
 	}
-	done := make(chan error, 1)
-	go func() {
-		// Not unlocked on purpose: the thread ends with this goroutine.
-		runtime.LockOSThread()
-		done <- enterAndRun(path, fn)
-	}()
-	return <-done
+	return osthread.Do(func() error { return enterAndRun(path, fn) })
 }
 
 // Fresh runs fn in a network namespace of its own, which ends with the call.
 func Fresh(fn func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // not unlocked on purpose, as in Do
+	return osthread.Do(func() error {
 		h, err := netns.New()
 		if err != nil {
-			done <- fmt.Errorf("make network namespace: %w", err)
-			return
+			return fmt.Errorf("make network namespace: %w", err)
 		}
 		defer h.Close()
-		done <- fn()
-	}()
-	return <-done
+		return fn()
+	})
 }
 
 // enterAndRun runs fn on the calling thread, which stays in the namespace.

@@ -9,13 +9,13 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 
+	"skein.dev/skein/api/osthread"
 	"skein.dev/skein/network/ns"
 )
 
@@ -34,15 +34,12 @@ func New(tb testing.TB) *NS {
 	if os.Geteuid() != 0 {
 		tb.Skip("making network namespaces needs root")
 	}
-	made := make(chan error, 1)
 	n := &NS{}
-	go func() {
-		runtime.LockOSThread() // the thread dies with the goroutine
-		h, err := netns.New()
-		n.handle = h
-		made <- err
-	}()
-	if err := <-made; err != nil {
+	err := osthread.Do(func() (err error) {
+		n.handle, err = netns.New()
+		return err
+	})
+	if err != nil {
 		tb.Skipf("making network namespaces is not possible here: %v", err)
 	}
 	tb.Cleanup(func() { _ = n.handle.Close() })
@@ -82,6 +79,28 @@ func (n *NS) Join(tb testing.TB, name, addr string, other *NS, otherName, otherA
 	})
 	n.Address(tb, name, addr)
 	other.Address(tb, otherName, otherAddr)
+}
+
+// Bridge makes a switch in the namespace.
+func (n *NS) Bridge(tb testing.TB, name string) {
+	tb.Helper()
+	n.Do(tb, func() error { return netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name}}) })
+}
+
+// Plug connects a link of the namespace to its switch.
+func (n *NS) Plug(tb testing.TB, link, bridge string) {
+	tb.Helper()
+	n.Do(tb, func() error {
+		port, err := netlink.LinkByName(link)
+		if err != nil {
+			return err
+		}
+		to, err := netlink.LinkByName(bridge)
+		if err != nil {
+			return err
+		}
+		return netlink.LinkSetMaster(port, to)
+	})
 }
 
 // Address adds addr to the link and sets it up.

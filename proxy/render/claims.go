@@ -50,6 +50,11 @@ type Reserved struct {
 	// listens there.
 	Machines map[netip.Addr]bool
 	Ports    []lb.Port
+	// Listening are the ports on which other programs of this machine listen, such as its
+	// SSH server. No service takes them from a machine by naming its address, and no pod by a host
+	// port; to the addresses of other machines connections go unchanged then, and each of them
+	// decides for itself.
+	Listening map[lb.Port]bool
 	// FirstNodePort to LastNodePort are allocated by the cluster. No service
 	// gets one of them by naming a machine's address.
 	FirstNodePort, LastNodePort uint16
@@ -75,6 +80,8 @@ func (r Reserved) whyRefused(c Claim) string {
 	switch {
 	case slices.Contains(r.Ports, lb.Port{Protocol: f.Protocol, Number: f.Port}):
 		return "is a port that the mesh itself listens on"
+	case (external || c.By == HostPort) && r.Listening[lb.Port{Protocol: f.Protocol, Number: f.Port}]:
+		return "is a port on which a program of the machine itself listens"
 	case external && r.FirstNodePort <= f.Port && f.Port <= r.LastNodePort:
 		return fmt.Sprintf("is a machine's port from the range of node ports, %d-%d", r.FirstNodePort, r.LastNodePort)
 	}

@@ -130,7 +130,7 @@ func (r portRenderer) renderClaims() []Claim {
 
 // renderFront renders the service at one address.
 func (r portRenderer) renderFront(a netip.Addr, port int32, localOnly bool) (lb.Service, bool) {
-	proto, ok := lbProtocol(r.port.Protocol)
+	proto, ok := lb.ParseProtocol(r.port.Protocol)
 	if !ok || port <= 0 || port > 65535 || slices.Contains(r.at.Own, a) && slices.Contains(clusterIPs(r.svc), a) {
 		return lb.Service{}, false
 	}
@@ -171,18 +171,6 @@ func affinityTimeout(svc *corev1.Service) time.Duration {
 		return time.Duration(corev1.DefaultClientIPServiceAffinitySeconds) * time.Second
 	}
 	return time.Duration(*c.ClientIP.TimeoutSeconds) * time.Second
-}
-
-func lbProtocol(p corev1.Protocol) (lb.Protocol, bool) {
-	switch p {
-	case corev1.ProtocolTCP, "":
-		return lb.TCP, true
-	case corev1.ProtocolUDP:
-		return lb.UDP, true
-	case corev1.ProtocolSCTP:
-		return lb.SCTP, true
-	}
-	return 0, false
 }
 
 // clusterIPs returns the service's cluster addresses, also of objects that have

@@ -23,6 +23,9 @@ type Report struct {
 	Progress    []role.Fence   `json:"progress,omitempty"` // the roles whose work went on since the last report
 	Frozen      bool           `json:"frozen,omitempty"`   // its program is older than the log
 	Full        bool           `json:"full,omitempty"`     // its disk takes no entry
+	// FeatureLevel is the newest that its program understands; missing: an older program.
+	FeatureLevel uint32        `json:"featureLevel,omitempty"`
+	SyncTime     time.Duration `json:"syncTime,omitempty"` // that its disk takes for an entry, as a rule
 }
 
 // Reports collects the reports that a leader receives in its term. It is safe
@@ -120,13 +123,51 @@ func (r *Reports) Silent(voters []member.ServerID, leader member.ServerID, termS
 	return out
 }
 
-// Full returns the peers that last reported a full disk.
+// Full returns the peers that last reported a disk that takes no entry.
 func (r *Reports) Full() map[member.ServerID]bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := map[member.ServerID]bool{}
 	for id, one := range r.latest {
 		out[id] = one.Report.Full
+	}
+	return out
+}
+
+// CommonFeatureLevel returns the newest feature level that all servers understand. One that has
+// not reported in this term counts as old: it may come back with the program that it had.
+func (r *Reports) CommonFeatureLevel(servers []member.ServerID) uint32 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(servers) == 0 {
+		return 0
+	}
+	level := r.latest[servers[0]].FeatureLevel
+	for _, id := range servers[1:] {
+		level = min(level, r.latest[id].FeatureLevel)
+	}
+	return level
+}
+
+// slowSync is how long a disk takes for an entry that is slow if those of others are not.
+const slowSync = 50 * time.Millisecond
+
+// Slow returns the peers whose disks take at least slowSync for an entry, and four times
+// as long as the disk of the typical other peer. Where all are slow, none is.
+func (r *Reports) Slow() map[member.ServerID]bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := map[member.ServerID]bool{}
+	for id, one := range r.latest {
+		var others []time.Duration
+		for other, its := range r.latest {
+			if other != id && its.SyncTime > 0 {
+				others = append(others, its.SyncTime)
+			}
+		}
+		if slices.Sort(others); len(others) > 0 {
+			out[id] = one.SyncTime >= slowSync && one.SyncTime >= 4*others[(len(others)-1)/2]
+		}
 	}
 	return out
 }
@@ -207,7 +248,7 @@ func (r *Reports) RolePeers(members []Member) []RolePeer {
 		}
 		one := r.latest[m.ServerID]
 		out = append(out, RolePeer{
-			Name: m.Name, Dead: m.Dead || m.Leaving, Declines: m.Declines,
+			Name: m.Name, Dead: m.Dead || m.Leaving || one.Report.Full, Declines: m.Declines,
 			ReportsSince: one.since, LastReport: one.receivedAt,
 		})
 	}

@@ -36,6 +36,22 @@ func TestCaughtUpPeersReportALongLog(t *testing.T) {
 	}
 }
 
+func TestTheMeshUsesWhatAllProgramsKnow(t *testing.T) {
+	r := decide.NewReports()
+	for id, level := range map[member.ServerID]uint32{"a": 3, "b": 2, "old": 0} {
+		r.Add(id, decide.Report{FeatureLevel: level}, commitIndex, time.Now(), time.Minute)
+	}
+	for servers, want := range map[string]uint32{"a": 3, "a b": 2, "a b old": 0, "a b silent": 0, "": 0} {
+		var ids []member.ServerID
+		for id := range strings.FieldsSeq(servers) {
+			ids = append(ids, member.ServerID(id))
+		}
+		if got := r.CommonFeatureLevel(ids); got != want {
+			t.Errorf("%q: feature level %d, want %d", servers, got, want)
+		}
+	}
+}
+
 // The leader a compares the reports of all voters with its own data.
 func TestTheMajorityDecidesWhoseDataAreWrong(t *testing.T) {
 	for _, c := range []struct{ rule, voters, differ, unheard, want string }{

@@ -37,7 +37,7 @@ type Roles struct {
 // RolePeer is a full peer that may hold roles.
 type RolePeer struct {
 	Name member.Name
-	Dead bool // confirmed dead, or leaving
+	Dead bool // confirmed dead, or leaving, or its replica stands still for want of a disk
 	// Declines are the roles that it is not given.
 	Declines []role.Name
 	// ReportsSince is the beginning of its reports without a gap, LastReport the

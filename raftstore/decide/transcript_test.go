@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -29,7 +30,7 @@ func replay(t *testing.T, script []byte) []byte {
 	t.Helper()
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	w := &world{
-		start: start, now: start, termStart: start, reports: decide.NewReports(), revision: 1,
+		start: start, now: start, termStart: start, reports: decide.NewReports(), losses: decide.Losses{}, revision: 1,
 		peers: map[member.ServerID]*peer{}, seen: map[role.Name]time.Time{},
 	}
 	for line := range strings.Lines(string(script)) {
@@ -65,6 +66,8 @@ type world struct {
 	servers  []decide.Server
 	leader   member.ServerID
 	reports  *decide.Reports
+	losses   decide.Losses
+	most     int // voters, as an operator has set it; 0: by size
 	assigned []fsm.Assigned
 	seen     map[role.Name]time.Time
 	revision store.Revision
@@ -74,6 +77,7 @@ type peer struct {
 	silent bool // it sends no reports and answers nothing
 	lags   bool // its log is far behind
 	full   bool // its disk takes no entry
+	slow   bool // its disk takes long for each
 	stuck  bool // its roles make no progress
 	wrong  bool // its data are not the others'
 	ended  bool // it has given up its data
@@ -87,6 +91,17 @@ func (w *world) do(f []string) error {
 			err = w.decide()
 		}
 		return err
+	}
+	if f[0] == "voters" { // voters 3
+		w.most, _ = strconv.Atoi(f[1])
+		return w.decide()
+	}
+	if f[0] == "explain" {
+		explained := w.voters().Explain()
+		for _, s := range w.servers {
+			fmt.Fprintf(&w.out, "  %s: %s\n", s.ID, explained[s.ID])
+		}
+		return nil
 	}
 	if f[0] == "dead" { // dead b c: both in one moment, confirmed by probes
 		for i, m := range w.members {
@@ -123,6 +138,8 @@ func (w *world) do(f []string) error {
 		m.Leaving = true
 	case "full":
 		p.full = true
+	case "slow":
+		p.slow = true
 	case "stuck":
 		p.stuck = true
 	case "wrong": // from the next revision on
@@ -178,6 +195,9 @@ func (w *world) collectReports() {
 			continue
 		}
 		rep := decide.Report{Last: commitIndex, Applied: commitIndex, Revision: w.revision, Full: p.full}
+		if rep.SyncTime = time.Millisecond; p.slow {
+			rep.SyncTime = 100 * time.Millisecond
+		}
 		if p.lags {
 			rep.Last, rep.Applied = 1, 1
 		}
@@ -202,15 +222,23 @@ func (w *world) collectReports() {
 	}
 }
 
-func (w *world) changeVoters() bool {
+// voters returns all that the choice of voters rests on.
+func (w *world) voters() decide.Voters {
 	members := slices.Clone(w.members)
+	w.losses.Record(members, w.now)
 	silent := w.reports.Silent(w.voterIDs(), w.leader, w.termStart, w.now, voterTimeout)
 	full := w.reports.Full()
 	for i := range members {
 		members[i].Dead = members[i].Dead || silent[members[i].ServerID] || full[members[i].ServerID]
 	}
-	v := decide.Voters{Members: members, Servers: w.servers, Leader: w.leader, CaughtUp: w.reports.CaughtUp(w.now, 3*reportInterval), Max: 3}
-	c := v.NextConfirmed(func(id member.ServerID) bool { return !w.peers[id].silent })
+	return decide.Voters{
+		Members: members, Servers: w.servers, Leader: w.leader, CaughtUp: w.reports.CaughtUp(w.now, 3*reportInterval),
+		Waits: w.losses.Waiting(w.now), Slow: w.reports.Slow(), Max: w.most,
+	}
+}
+
+func (w *world) changeVoters() bool {
+	c := w.voters().NextConfirmed(func(id member.ServerID) bool { return !w.peers[id].silent })
 	if c == (decide.Change{}) {
 		return false
 	}

@@ -1,7 +1,6 @@
 package decide
 
 import (
-	"cmp"
 	"slices"
 
 	"skein.dev/skein/api/member"
@@ -36,12 +35,13 @@ type Server struct {
 // after each:
 //
 //	new member → non-voter ─ caught up, and a vote is free → voter
-//	voter ─ confirmed dead, or one too many → non-voter
+//	voter ─ confirmed dead, or worse than a spare → non-voter
 //	any server ─ leaves the mesh → (its vote is replaced) → removed
 //
 // All peers have the whole state; votes only decide how many of them must be up
-// for a write. More than three or five voters would make each write slower and
-// no loss more bearable.
+// for a write. More than five voters would make each write slower for losses that
+// nobody has at once: of five voters any two may be lost together, and once their votes
+// are gone another one.
 type Voters struct {
 	Members []Member
 	Servers []Server // the raft configuration
@@ -51,7 +51,13 @@ type Voters struct {
 	LeaderFrozen bool
 	// CaughtUp are the peers whose log is about as long as the leader's.
 	CaughtUp map[member.ServerID]bool
-	// Max is the most voters wanted: 1, 3 or 5.
+	// Waits are peers that were lost lately and have yet to show that they stay:
+	// they get no vote, and keep one that they have.
+	Waits map[member.ServerID]bool
+	// Slow are the peers whose disks are much slower than those of the others. Each
+	// write waits for the leader's disk, and for those of half of the other voters.
+	Slow map[member.ServerID]bool
+	// Max is the most voters wanted, 1, 3 or 5; 0: as many as the mesh can use.
 	Max int
 
 	silent map[member.ServerID]bool // voters that have just not answered, though they are not dead
@@ -77,7 +83,7 @@ func (v Voters) Next() Change {
 			return Change{Demote, id}
 		}
 	}
-	if v.isLeaving(v.Leader) || v.LeaderFrozen {
+	if v.isLeaving(v.Leader) || v.LeaderFrozen || v.Slow[v.Leader] {
 		if to := v.chooseTransferee(voters); to != "" {
 			return Change{Transfer, to}
 		}
@@ -92,7 +98,7 @@ func (v Voters) Next() Change {
 			return Change{Remove, s.ID}
 		}
 	}
-	for _, id := range slices.Backward(v.rankVoters(voters)) { // the least worth keeping first
+	for _, id := range slices.Backward(v.rankServers(voters)) { // the least worth keeping first
 		if id != v.Leader && !slices.Contains(wanted, id) && v.hasMajority(withoutID(voters, id)) {
 			return Change{Demote, id}
 		}
@@ -145,101 +151,19 @@ func (v Voters) addMissingServer() Change {
 	return Change{}
 }
 
-// chooseTransferee returns the voter to which a leader that leaves, or is frozen, hands
-// over (Raft thesis, 3.10); empty if none has most of the log.
+// chooseTransferee returns the voter to which a leader that leaves, is frozen or has a slow
+// disk hands over (Raft thesis, 3.10); empty if none has most of the log. A slow one takes
+// over only from a leader that cannot stay.
 func (v Voters) chooseTransferee(voters []member.ServerID) member.ServerID {
-	for _, id := range voters {
-		if id != v.Leader && v.isLive(id) && v.CaughtUp[id] {
-			return id
+	mustGo := v.isLeaving(v.Leader) || v.LeaderFrozen
+	for _, slow := range []bool{false, true} {
+		for _, id := range voters {
+			if id != v.Leader && v.isLive(id) && v.CaughtUp[id] && v.Slow[id] == slow && (mustGo || !slow) {
+				return id
+			}
 		}
 	}
 	return ""
-}
-
-// wantedVoters returns the voters to aim at, in an odd number also while peers
-// join. Voters stay while they live; then come peers that caught up, those of
-// zones without a voter first; a dead voter keeps its place only while no other
-// peer can take it.
-func (v Voters) wantedVoters() []member.ServerID {
-	staying := 0
-	for _, s := range v.Servers {
-		if !v.isLeaving(s.ID) {
-			staying++
-		}
-	}
-	aim := max(1, min(v.Max, (staying-1)/2*2+1))
-	var wanted, dead []member.ServerID
-	for _, id := range v.rankVoters(v.voterIDs()) {
-		switch m, _ := v.findMember(id); {
-		case m.Leaving:
-		case m.Dead:
-			dead = append(dead, id)
-		default: // also a voter that is no member yet: its record may still be in the log
-			wanted = append(wanted, id)
-		}
-	}
-	wanted = wanted[:min(aim, len(wanted))]
-	kept := len(wanted)
-	for len(wanted) < aim {
-		id := v.bestNonvoter(wanted)
-		if id == "" {
-			break
-		}
-		wanted = append(wanted, id)
-	}
-	for len(wanted) < aim && len(dead) > 0 {
-		wanted, dead = append(wanted, dead[0]), dead[1:]
-	}
-	if len(wanted)%2 == 0 && len(wanted) > max(kept, 1) {
-		wanted = wanted[:len(wanted)-1] // two voters bear no more losses than one, four no more than three
-	}
-	return wanted
-}
-
-// bestNonvoter returns the peer to promote beside the voters chosen already.
-func (v Voters) bestNonvoter(chosen []member.ServerID) member.ServerID {
-	zones := map[string]bool{}
-	for _, id := range chosen {
-		m, _ := v.findMember(id)
-		zones[m.Zone] = true
-	}
-	best, bestInNewZone := member.ServerID(""), false
-	for _, s := range v.Servers {
-		if s.Voter || !v.isLive(s.ID) || !v.CaughtUp[s.ID] || slices.Contains(chosen, s.ID) {
-			continue
-		}
-		m, _ := v.findMember(s.ID)
-		if inNewZone := !zones[m.Zone]; best == "" || (inNewZone && !bestInNewZone) {
-			best, bestInNewZone = s.ID, inNewZone
-		}
-	}
-	return best
-}
-
-// rankVoters orders voters by how much they are worth keeping: the leader, the
-// live ones alone in their zone, the other live ones, the rest; within each in the
-// order of the configuration.
-func (v Voters) rankVoters(voters []member.ServerID) []member.ServerID {
-	zones := map[string]int{}
-	for _, id := range voters {
-		m, _ := v.findMember(id)
-		zones[m.Zone]++
-	}
-	rank := func(id member.ServerID) int {
-		m, _ := v.findMember(id)
-		switch {
-		case id == v.Leader && !m.Leaving:
-			return 0
-		case !v.isLive(id):
-			return 3
-		case zones[m.Zone] > 1:
-			return 2
-		}
-		return 1
-	}
-	out := slices.Clone(voters)
-	slices.SortStableFunc(out, func(a, b member.ServerID) int { return cmp.Compare(rank(a), rank(b)) })
-	return out
 }
 
 // hasMajority reports whether more than half of voters answer. One that leaves

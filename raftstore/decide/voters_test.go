@@ -11,9 +11,12 @@ import (
 
 // votersOf reads a configuration: "a* b c-" is voter a who leads, voter b, non-voter c.
 // Marks after the name: * leads, - non-voter, ! dead, < leaving, ~ not caught up, + a
-// member that is not configured yet, ? configured but no member, /z in zone z.
+// member that is not configured yet, ? configured but no member, ^ came back a moment ago,
+// % has a slow disk, /z in zone z.
 func votersOf(s string, most int) decide.Voters {
-	v := decide.Voters{CaughtUp: map[member.ServerID]bool{}, Max: most}
+	v := decide.Voters{
+		CaughtUp: map[member.ServerID]bool{}, Waits: map[member.ServerID]bool{}, Slow: map[member.ServerID]bool{}, Max: most,
+	}
 	for f := range strings.FieldsSeq(s) {
 		f, zone, _ := strings.Cut(f, "/")
 		id := member.ServerID(f[:1])
@@ -28,6 +31,7 @@ func votersOf(s string, most int) decide.Voters {
 			v.Leader = id
 		}
 		v.CaughtUp[id] = !has("~") && !has("!")
+		v.Waits[id], v.Slow[id] = has("^"), has("%")
 	}
 	return v
 }
@@ -70,6 +74,20 @@ func TestVoters(t *testing.T) {
 		{rule: "the dead are demoted before the leaving are removed", state: "a* b! c<", want: "demote to non-voter b"},
 		{rule: "a voter without a record stays", state: "a* b c?"},
 		{rule: "and is not replaced", state: "a* b c? d-"},
+		{rule: "five of five peers vote if nobody says otherwise", state: "a* b c d- e-", most: -1, want: "promote to voter d"},
+		{rule: "one of five voters is dead: no other number is better", state: "a* b c d e!", most: 5},
+		{rule: "of two dead voters of five one goes", state: "a* b c d! e!", most: 5, want: "demote to non-voter d"},
+		{rule: "and then the other: three remain and may lose one more", state: "a* b c d-! e!", most: 5, want: "demote to non-voter e"},
+		{rule: "a peer that has just come back gets no vote", state: "a* b c! d-^"},
+		{rule: "also while the mesh grows", state: "a* b- c-^"},
+		{rule: "but keeps the one it has", state: "a* b c^ d-"},
+		{rule: "a voter with a slow disk gives way", state: "a* b% c d-", want: "promote to voter d"},
+		{rule: "which makes it one too many", state: "a* b% c d", want: "demote to non-voter b"},
+		{rule: "not to another slow one", state: "a* b% c d-%"},
+		{rule: "a slow disk is better than none", state: "a* b! c d-%", want: "demote to non-voter b"},
+		{rule: "a leader with a slow disk hands over", state: "a*% b% c", want: "transfer leadership c"},
+		{rule: "but not to one that is slow, too", state: "a*% b% c%"},
+		{rule: "a voter in a doubled zone gives way to a new zone", state: "a*/x b/x c/y d-/z", want: "promote to voter d"},
 		{rule: "without a quorum nothing is tried", state: "a* b! c! d- e-", most: 5},
 		{rule: "no removal that would lose the majority", state: "a* b! c! d< e", most: 5, want: "demote to non-voter c"},
 	} {
@@ -77,7 +95,7 @@ func TestVoters(t *testing.T) {
 			if c.most == 0 {
 				c.most = 3
 			}
-			got := votersOf(c.state, c.most).Next()
+			got := votersOf(c.state, max(c.most, 0)).Next()
 			if s := strings.TrimSpace(string(got.Kind) + " " + string(got.ID)); s != c.want {
 				t.Errorf("%s: got %q, want %q", c.state, s, c.want)
 			}
@@ -112,7 +130,7 @@ func TestOnlyPeersThatAnswerArePromoted(t *testing.T) {
 // Applied again and again to its own result, the decision reaches a configuration that it
 // leaves alone, and never loses a majority on the way.
 func TestVotersComeToRest(t *testing.T) {
-	marks := []string{"-", "", "!", "<", "-!", "-~", "+", "-<"}
+	marks := []string{"-", "", "!", "<", "-!", "-~", "+", "-<", "%/z", "-/z", "-^"}
 	for _, n := range []int{1, 2, 3, 4} {
 		total := 1
 		for range n {
@@ -131,7 +149,7 @@ func TestVotersComeToRest(t *testing.T) {
 
 func followChanges(t *testing.T, state string) {
 	t.Helper()
-	v := votersOf(state, 3)
+	v := votersOf(state, 0)
 	quorum := hasQuorum(v)
 	var steps []string
 	for range 30 {

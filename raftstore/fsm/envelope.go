@@ -10,10 +10,12 @@ import (
 	"skein.dev/skein/api/store"
 )
 
-// What this build understands. A peer that meets more freezes: it keeps what
+// What this build understands. The store's leader raises the feature level once all peers
+// understand the next one: whatever an older program would refuse, or take for something else,
+// is written only from its level on. A peer that meets more freezes: it keeps what
 // it has and applies nothing further, instead of going a way of its own.
 const (
-	Format   = 1 // of the envelope's outermost bytes
+	Format   = 1 // of the outermost bytes of each log entry
 	MaxLevel = 1 // of what the entries inside may mean
 )
 
@@ -181,8 +183,9 @@ type envelope struct {
 	items []Item
 }
 
-// decodeEnvelope splits an entry. The items share data's bytes.
-func decodeEnvelope(data []byte) (envelope, error) {
+// decodeEnvelope splits an entry, of which it understands what is at most of feature level
+// newest. The items share data's bytes.
+func decodeEnvelope(data []byte, newest uint32) (envelope, error) {
 	if len(data) < 1 {
 		return envelope{}, fmt.Errorf("%w: empty", ErrMalformed)
 	}
@@ -198,12 +201,19 @@ func decodeEnvelope(data []byte) (envelope, error) {
 	}
 	d := reader{b: body[1:]}
 	level, clock, count := d.readUvarint(), d.readUvarint(), d.readCount(1)
-	if !d.bad && level > MaxLevel {
-		return envelope{}, fmt.Errorf("%w: feature level %d, have %d", ErrTooNew, level, MaxLevel)
+	if !d.bad && level > uint64(newest) {
+		return envelope{}, fmt.Errorf("%w: feature level %d, have %d", ErrTooNew, level, newest)
 	}
 	env := envelope{level: uint32(level), clock: int64(clock), items: make([]Item, 0, count)}
 	for range count {
-		env.items = append(env.items, Item(d.readBytes()))
+		it := Item(d.readBytes())
+		env.items = append(env.items, it)
+		if len(it) > 0 && kind(it[0]) == kindLevel {
+			// Whoever passed over this one would have another revision than the others.
+			if c, err := decodeCommand(kindLevel, &reader{b: it[1:]}); err == nil && c.Level > newest {
+				return envelope{}, fmt.Errorf("%w: the mesh goes on to feature level %d, have %d", ErrTooNew, c.Level, newest)
+			}
+		}
 	}
 	if d.bad || len(d.b) > 0 || env.clock < 0 {
 		return envelope{}, fmt.Errorf("%w: envelope", ErrMalformed)

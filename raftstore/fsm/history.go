@@ -10,12 +10,15 @@ import (
 	"skein.dev/skein/api/store"
 )
 
-// Limits bound the history that a machine keeps. Peers may differ in them: history
-// has no influence on what entries do.
+// Limits bound the history that a machine keeps, and what it understands. Peers may differ in
+// them: history has no influence on what entries do.
 type Limits struct {
 	Age    time.Duration // by the mesh's clock; 0: five minutes
 	Bytes  int           // of events with their values; 0: 64 MiB
 	Events int           // 0: 200,000
+	// FeatureLevel is the newest that the machine understands; 0: MaxLevel. With another one it
+	// is the machine of an older or a later program.
+	FeatureLevel uint32
 }
 
 func (l Limits) withDefaults() Limits {
@@ -27,6 +30,9 @@ func (l Limits) withDefaults() Limits {
 	}
 	if l.Events == 0 {
 		l.Events = 200_000
+	}
+	if l.FeatureLevel == 0 {
+		l.FeatureLevel = MaxLevel
 	}
 	return l
 }
@@ -77,7 +83,7 @@ func (h *history) addRecord(r record) {
 	h.bytes += r.size
 	h.events += len(r.events)
 	drop := 0
-	for drop < len(h.records)-1 && h.exceedsLimitsLocked(h.records[drop], r.clock) {
+	for drop < len(h.records)-1 && h.exceedsLimitsLocked(h.records[drop+1], r.clock) {
 		h.bytes -= h.records[drop].size
 		h.events -= len(h.records[drop].events)
 		drop++
@@ -85,8 +91,10 @@ func (h *history) addRecord(r record) {
 	h.dropLocked(drop)
 }
 
-func (h *history) exceedsLimitsLocked(oldest record, now int64) bool {
-	return h.bytes > h.limits.Bytes || h.events > h.limits.Events || now-oldest.clock > int64(h.limits.Age)
+// exceedsLimitsLocked reports whether the oldest record is to go. It holds the state up to the
+// time of the next one: what there was before the first write in a long time can still be read.
+func (h *history) exceedsLimitsLocked(next record, now int64) bool {
+	return h.bytes > h.limits.Bytes || h.events > h.limits.Events || now-next.clock > int64(h.limits.Age)
 }
 
 // dropLocked forgets the oldest n records. Go moves the rest to a new array when
@@ -128,6 +136,19 @@ func (m *Machine) At(rev store.Revision) (View, error) {
 	defer m.history.mu.RUnlock()
 	r, err := m.history.findLocked(rev)
 	return View{rev: rev, root: r.tree}, err
+}
+
+// RevisionAt returns the revision that the data had at a time of the mesh's clock;
+// [store.ErrCompacted] if it is no longer kept.
+func (m *Machine) RevisionAt(clock int64) (store.Revision, error) {
+	m.history.mu.RLock()
+	defer m.history.mu.RUnlock()
+	records := m.history.records
+	i := sort.Search(len(records), func(i int) bool { return records[i].clock > clock })
+	if i == 0 {
+		return 0, fmt.Errorf("the oldest state kept is of revision %d: %w", records[0].rev, store.ErrCompacted)
+	}
+	return records[i-1].rev, nil
 }
 
 // HashAt returns the hash at rev, and false if rev is not kept or not reached.

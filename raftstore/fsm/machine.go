@@ -77,7 +77,7 @@ func (m *Machine) Apply(index uint64, data []byte) Applied {
 	if s.Frozen != nil {
 		return Applied{Err: s.Frozen}
 	}
-	env, err := decodeEnvelope(data)
+	env, err := decodeEnvelope(data, m.history.limits.FeatureLevel)
 	if err != nil {
 		if data != nil && isTooNew(err) {
 			s.Index = old.Index // the newer program will apply it
@@ -192,7 +192,7 @@ func (m *Machine) applyCommand(s *State, c Command, a *Applied) Outcome {
 		}
 	case c.Recover != nil:
 		m.startIncarnation(s, *c.Recover, a)
-	case c.Level > s.Level && c.Level <= MaxLevel:
+	case c.Level > s.Level:
 		s.Level = c.Level
 		m.nextRevision(s, nil, uint64(c.Level))
 	}

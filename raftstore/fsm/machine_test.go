@@ -131,7 +131,7 @@ func TestHistoryIsBounded(t *testing.T) {
 		step  time.Duration
 		kept  int
 	}{
-		{"by age", fsm.Limits{Age: 10 * time.Second}, time.Second, 11},
+		{"by age", fsm.Limits{Age: 10 * time.Second}, time.Second, 12}, // and the state before the oldest change
 		{"by events", fsm.Limits{Events: 5}, 0, 5},
 		{"by bytes", fsm.Limits{Bytes: 20_000}, 0, 11},
 	} {
@@ -148,6 +148,34 @@ func TestHistoryIsBounded(t *testing.T) {
 				t.Errorf("older events: %v", err)
 			}
 		})
+	}
+}
+
+// Somebody deletes something after a quiet hour, and wants to see what there was.
+func TestAPastTimeHasItsRevision(t *testing.T) {
+	d := drive(t, fsm.Limits{})
+	d.put("/a", "1")
+	before := d.State().Revision()
+	d.clock += time.Hour
+	d.put("/a", "2")
+	changed := d.clock
+	d.clock += 4 * time.Minute
+	d.put("/b", "1")
+	for _, c := range []struct {
+		at   time.Duration
+		want store.Revision
+	}{{changed - time.Second, before}, {changed, before + 1}, {d.clock - time.Second, before + 1}, {d.clock + time.Minute, before + 2}} {
+		if got, err := d.RevisionAt(int64(c.at)); got != c.want || err != nil {
+			t.Errorf("%v before the last write: revision %d, %v; want %d", d.clock-c.at, got, err, c.want)
+		}
+	}
+	if view, err := d.At(before); err != nil || string(view.Get("/a").Value) != "1" {
+		t.Errorf("the state before: %v", err)
+	}
+	d.clock += 2 * time.Minute
+	d.put("/b", "2")
+	if _, err := d.RevisionAt(int64(changed - time.Second)); !errors.Is(err, store.ErrCompacted) {
+		t.Errorf("six minutes later: %v", err)
 	}
 }
 
@@ -218,11 +246,21 @@ func TestRecoveryStartsANewIncarnation(t *testing.T) {
 }
 
 func TestNewerEntryFreezes(t *testing.T) {
+	for rule, entry := range map[string][]byte{
+		"of a newer level":             fsm.Encode(fsm.MaxLevel+1, 0),
+		"that raises the mesh to such": fsm.Encode(fsm.MaxLevel, 0, fsm.EncodeCommand(fsm.Command{Level: fsm.MaxLevel + 1})),
+	} {
+		t.Run(rule, func(t *testing.T) { checkFreezes(t, entry) })
+	}
+}
+
+func checkFreezes(t *testing.T, entry []byte) {
+	t.Helper()
 	d := drive(t, fsm.Limits{})
 	rev := d.put("/a", "1")
 	d.index++
-	if a := d.Apply(d.index, fsm.Encode(fsm.MaxLevel+1, 0)); !errors.Is(a.Err, fsm.ErrTooNew) {
-		t.Fatalf("newer level: %v", a.Err)
+	if a := d.Apply(d.index, entry); !errors.Is(a.Err, fsm.ErrTooNew) {
+		t.Fatalf("newer entry: %v", a.Err)
 	}
 	a := d.apply(fsm.EncodeRequest(fsm.Request{ID: fsm.RequestID{Peer: "y"}, Txn: store.Txn{Ops: []store.Op{{Key: "/b"}}}}))
 	if !errors.Is(a.Err, fsm.ErrTooNew) || d.State().Revision() != rev || d.State().Index != d.index-2 {

@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	snapshotMagic  = "skeinsnp"
-	snapshotFormat = 2
+	snapshotMagic = "skeinsnp"
+	// SnapshotFormat is that of the snapshots which this program writes.
+	SnapshotFormat = 2
 	snapshotNoDue  = 1          // the format before: without the time at which an entry is due
 	maxFrame       = MaxTxn * 2 // no field of a snapshot is longer
 )
@@ -51,7 +52,7 @@ func (s *Snapshot) Index() uint64 { return s.state.Index }
 func (s *Snapshot) Write(w io.Writer) error {
 	sum := xxhash.New()
 	out := bufio.NewWriterSize(io.MultiWriter(w, sum), 1<<16)
-	head := append([]byte(snapshotMagic), snapshotFormat)
+	head := append([]byte(snapshotMagic), SnapshotFormat)
 	head = appendString(head, string(s.encodeHeader()))
 	if _, err := out.Write(head); err != nil {
 		return fmt.Errorf("write snapshot: %w", err)
@@ -121,14 +122,14 @@ func (m *Machine) Restore(r io.Reader) error {
 		return fmt.Errorf("%w: not a snapshot", ErrMalformed)
 	}
 	f := magic[len(snapshotMagic)]
-	if f != snapshotFormat && f != snapshotNoDue {
-		return fmt.Errorf("%w: snapshot format %d, have %d", ErrTooNew, f, snapshotFormat)
+	if f != SnapshotFormat && f != snapshotNoDue {
+		return fmt.Errorf("%w: snapshot format %d, have %d", ErrTooNew, f, SnapshotFormat)
 	}
 	head, err := in.readBytes()
 	if err != nil {
 		return fmt.Errorf("read snapshot header: %w", err)
 	}
-	st, seen, sum, count, err := readHeader(head)
+	st, seen, sum, count, err := readHeader(head, m.history.limits.FeatureLevel)
 	if err != nil {
 		return err
 	}
@@ -160,7 +161,7 @@ func (m *Machine) Restore(r io.Reader) error {
 	return nil
 }
 
-func readHeader(head []byte) (st *State, seen sessions, sum uint64, count int, err error) {
+func readHeader(head []byte, newest uint32) (st *State, seen sessions, sum uint64, count int, err error) {
 	d := reader{b: head}
 	st = &State{Index: d.readUvarint()}
 	st.rev, st.Hash, sum = store.Revision(d.readUvarint()), d.readUvarint(), d.readUvarint()
@@ -187,8 +188,8 @@ func readHeader(head []byte) (st *State, seen sessions, sum uint64, count int, e
 	switch {
 	case d.bad || len(d.b) > 0 || n > 1<<31-1 || st.rev < 1:
 		return nil, seen, 0, 0, fmt.Errorf("%w: snapshot header", ErrMalformed)
-	case level > MaxLevel:
-		return nil, seen, 0, 0, fmt.Errorf("%w: feature level %d, have %d", ErrTooNew, level, MaxLevel)
+	case level > uint64(newest):
+		return nil, seen, 0, 0, fmt.Errorf("%w: feature level %d, have %d", ErrTooNew, level, newest)
 	}
 	return st, seen, sum, int(n), nil
 }

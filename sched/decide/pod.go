@@ -32,6 +32,8 @@ type PodInfo struct {
 	ExclusiveClaims []string
 	// VolumeLimits are nil if no driver of the pod's volumes has a limit.
 	VolumeLimits *VolumeLimits
+	// RequiredDrivers are the storage drivers that the node must have.
+	RequiredDrivers []RequiredDriver
 	// ServiceGroups are groups of pods behind the same Services. The pod is
 	// spread with them as with its own Group.
 	ServiceGroups []string

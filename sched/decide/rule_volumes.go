@@ -17,17 +17,35 @@ type UnboundClaim struct {
 	Topology    *nodeaffinity.NodeSelector
 	// SelectedNode is the node for which a volume is being made, "" if none is.
 	SelectedNode string
-	// Space are the labels of the nodes on which the storage driver has room for
-	// the volume. It counts only if SpaceKnown is set: not every driver says.
-	Space      []labels.Selector
+	// Bytes is the size that the claim asks for.
+	Bytes int64
+	// Space has the places at which the storage driver has room for the volume. It counts
+	// only if SpaceKnown is set: not every driver says.
+	Space      []StorageCapacity
 	SpaceKnown bool
+}
+
+// StorageCapacity is the free storage that some nodes share (CSIStorageCapacity).
+type StorageCapacity struct {
+	Nodes labels.Selector
+	Bytes int64 // more than 0
+}
+
+// freeBytes returns the size of the node's largest storage that has room for the claim, 0 if
+// none has.
+func (c *UnboundClaim) freeBytes(n *Node) (most int64) {
+	for _, s := range c.Space {
+		if s.Bytes > most && s.Nodes.Matches(labels.Set(n.Object.Labels)) {
+			most = s.Bytes
+		}
+	}
+	return most
 }
 
 // hasStorageCapacity reports whether a volume can be made for the claim on the node as far
 // as free storage goes.
 func (c *UnboundClaim) hasStorageCapacity(n *Node) bool {
-	return !c.SpaceKnown || c.SelectedNode == n.Name ||
-		slices.ContainsFunc(c.Space, func(s labels.Selector) bool { return s.Matches(labels.Set(n.Object.Labels)) })
+	return !c.SpaceKnown || c.SelectedNode == n.Name || c.freeBytes(n) > 0
 }
 
 // VolumeCandidate is an available volume.
@@ -36,10 +54,16 @@ type VolumeCandidate struct {
 	NodeAffinity *nodeaffinity.NodeSelector // nil: all nodes
 }
 
-// volumeFilter refuses nodes from which a bound volume cannot be reached, or
-// where an unbound claim would find no volume.
+// RequiredDriver is a storage driver that must run on a pod's node, with the nodes on which it does.
+type RequiredDriver struct {
+	Name  string
+	Nodes map[string]bool
+}
+
+// volumeFilter refuses nodes from which a bound volume cannot be reached, that lack its
+// driver, or where an unbound claim would find no volume.
 func volumeFilter(_ *Snapshot, p *PodInfo) filter {
-	if len(p.VolumeAffinities) == 0 && len(p.UnboundClaims) == 0 {
+	if len(p.VolumeAffinities) == 0 && len(p.UnboundClaims) == 0 && len(p.RequiredDrivers) == 0 {
 		return nil
 	}
 	bound, wait, full := oneReason(ReasonVolumeNode), oneReason(ReasonVolumeBind), oneReason(ReasonStorageSpace)
@@ -47,6 +71,11 @@ func volumeFilter(_ *Snapshot, p *PodInfo) filter {
 		for _, v := range p.VolumeAffinities {
 			if !v.Match(n.Object) {
 				return bound
+			}
+		}
+		for _, d := range p.RequiredDrivers {
+			if !d.Nodes[n.Name] {
+				return oneReason(d.Name + " CSI driver is not installed on the node")
 			}
 		}
 		if _, ok := AssignVolumes(n, p); !ok {

@@ -25,6 +25,7 @@ func allScorers() []scorer {
 		{1, scoreLeastAllocated},
 		{1, scoreBalancedAllocation},
 		{1, scoreImageLocality},
+		{1, scoreStorageCapacity},
 	}
 }
 

@@ -58,7 +58,7 @@ func TestClaimsOfOnePodGetTheirVolumesOnOneNode(t *testing.T) {
 		{"what is missing can be made", []decide.UnboundClaim{of("v1"), made("v1")}, []string{"v1", ""}},
 		{"what exists is not made", []decide.UnboundClaim{made("v1")}, []string{"v1"}},
 		{"what is to be made needs space", []decide.UnboundClaim{{Provisioned: true, SpaceKnown: true}}, nil},
-		{"which the node may have", []decide.UnboundClaim{{Provisioned: true, SpaceKnown: true, Space: []labels.Selector{labels.Everything()}}}, []string{""}},
+		{"which the node may have", []decide.UnboundClaim{{Provisioned: true, SpaceKnown: true, Space: []decide.StorageCapacity{{Nodes: labels.Everything(), Bytes: 1}}}}, []string{""}},
 		{"one that is being made has its space", []decide.UnboundClaim{{Provisioned: true, SpaceKnown: true, SelectedNode: "n1"}}, []string{""}},
 		{"without volumes and provisioner there is none", []decide.UnboundClaim{of()}, nil},
 		{"one that is being made here will do", []decide.UnboundClaim{on("n1")}, []string{""}},
@@ -80,5 +80,32 @@ func TestAFullDiskIsTheReasonThatIsGiven(t *testing.T) {
 	d := decide.Pod(cluster([]*corev1.Node{node("n1", "", "4")}, nil), p, 1)
 	if want := "0/1 nodes are available: 1 node(s) did not have enough free storage."; d.Message() != want {
 		t.Errorf("message %q, want %q", d.Message(), want)
+	}
+}
+
+func TestAVolumeIsMadeWhereItCanGrow(t *testing.T) {
+	small, large := node("small", "", "4"), node("large", "", "4")
+	small.Labels["disk"], large.Labels["disk"] = "small", "large"
+	p := decide.NewPodInfo(pod("db", "db", "1"))
+	p.UnboundClaims = []decide.UnboundClaim{{Provisioned: true, Bytes: 10, SpaceKnown: true, Space: []decide.StorageCapacity{
+		{Nodes: labels.Set{"disk": "small"}.AsSelector(), Bytes: 20}, {Nodes: labels.Set{"disk": "large"}.AsSelector(), Bytes: 200},
+	}}}
+	for seed := range uint64(20) {
+		if d := decide.Pod(cluster([]*corev1.Node{small, large}, nil), p, seed); d.Node != "large" {
+			t.Fatalf("seed %d: got node %q, want large", seed, d.Node)
+		}
+	}
+}
+
+func TestAPodWaitsForANodeWithItsDriver(t *testing.T) {
+	p, nodes := decide.NewPodInfo(pod("db", "db", "1")), cluster([]*corev1.Node{node("n1", "", "4"), node("n2", "", "4")}, nil)
+	p.RequiredDrivers = []decide.RequiredDriver{{Name: "disks", Nodes: map[string]bool{}}}
+	d := decide.Pod(nodes, p, 1)
+	if want := "0/2 nodes are available: 2 disks CSI driver is not installed on the node."; d.Message() != want {
+		t.Errorf("message %q, want %q", d.Message(), want)
+	}
+	p.RequiredDrivers[0].Nodes["n2"] = true
+	if d := decide.Pod(nodes, p, 1); d.Node != "n2" {
+		t.Errorf("got node %q, want n2", d.Node)
 	}
 }

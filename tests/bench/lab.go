@@ -48,7 +48,7 @@ func (b *bench) withLab(ctx context.Context, peers int, f func(context.Context, 
 		return err
 	}
 	l.upTook = time.Since(begin)
-	if _, err := l.runSkein(up, "lab", "up", "--lab-dir", l.dir, "--images", b.images); err != nil {
+	if _, err := l.runSkein(up, "lab", "up", "--lab-dir", l.dir, "--peers", strconv.Itoa(peers), "--images", b.images); err != nil {
 		return err
 	}
 	return f(ctx, l)

@@ -29,7 +29,7 @@ type options struct {
 
 // sectionNames returns the values of -only, in the order in which they run.
 func sectionNames() []string {
-	return []string{"size", "up", "ready", "pod", "create", "get", "list", "watch", "memory", "idle", "dns"}
+	return []string{"size", "up", "ready", "pod", "create", "get", "list", "watch", "memory", "idle", "dns", "many"}
 }
 
 func main() {
@@ -118,6 +118,9 @@ func (b *bench) runSections(ctx context.Context) error {
 	}
 	if b.wantsAny("idle", "dns", "create", "get") && ctx.Err() == nil {
 		errs = append(errs, b.withLab(ctx, 3, b.onThree))
+	}
+	if b.wantsAny("many") && ctx.Err() == nil {
+		errs = append(errs, b.withLab(ctx, 1, b.onMany))
 	}
 	return errors.Join(errs...)
 }

@@ -2,20 +2,16 @@ package e2e_test
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 )
 
-// joinArgs is the command by which the lab's peer p joins anew, on its machine. It takes pods
-// however full this machine's disk is, as the lab's peers do.
+// joinArgs is the command by which the lab's peer p joins anew, as on a machine of its own.
 func joinArgs(t *testing.T, p labPeer, at string) []string {
 	t.Helper()
 	return []string{
-		"lab", "exec", p.Name, "--", lab.bin, "join", ofLab(t, at).Address, "--token-file", tokenFile(t, skein(t, "token", "create")),
-		"--name", p.Name, "--data-dir", p.Dir, "--state-dir", p.Dir + ".run", "--kubeconfig-out", filepath.Join(p.Dir, "kubeconfig.yaml"),
-		"--cgroup-parent", p.Cgroup, "--config=", "--detach", "--eviction-hard", "memory.available<100Mi", "--image-gc-high-threshold", "100",
+		"lab", "exec", p.Name, "--", "skein", "join", ofLab(t, at).Address, "--token-file", tokenFile(t, skein(t, "token", "create")), "--detach",
 	}
 }
 

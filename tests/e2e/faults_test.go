@@ -213,6 +213,11 @@ func TestACutPeerRefusesWhatNeedsTheQuorumAndServesTheRest(t *testing.T) {
 		if !apierrors.IsServiceUnavailable(err) && !apierrors.IsServerTimeout(err) && !apierrors.IsTimeout(err) {
 			return fmt.Errorf("the refusal is unclear: %w", err)
 		}
+		for _, missing := range others(cut) {
+			if !strings.Contains(err.Error(), missing) {
+				return fmt.Errorf("the refusal does not name %s: %w", missing, err)
+			}
+		}
 		return nil
 	})
 	if _, err := c.CoreV1().ConfigMaps("default").Create(t.Context(), &corev1.ConfigMap{
@@ -225,6 +230,17 @@ func TestACutPeerRefusesWhatNeedsTheQuorumAndServesTheRest(t *testing.T) {
 		t.Errorf("a read at resourceVersion 0 gave %v, %v, want the three pods", list, err)
 	}
 
+	for _, p := range list.Items {
+		if p.Spec.NodeName != cut {
+			continue
+		}
+		if out, err := trySkein("kubectl", "--context", cut, "logs", p.Name); err != nil {
+			t.Errorf("logs on the cut peer: %q, %v", out, err)
+		}
+		if _, err := trySkein("kubectl", "--context", cut, "exec", p.Name, "--", "/nonsuch"); !strings.Contains(fmt.Sprint(err), "nonsuch") {
+			t.Errorf("exec on the cut peer did not reach the container: %v", err)
+		}
+	}
 	if err := resolveAt(cut, ip); err != nil {
 		t.Errorf("DNS on the cut peer: %v", err)
 	}

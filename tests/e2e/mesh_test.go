@@ -69,8 +69,11 @@ func run(m *testing.M) int {
 	if err != nil {
 		panic(err)
 	}
-	lab.bin, lab.dir = bin, dir
 	defer os.RemoveAll(dir)
+	lab.bin, lab.dir = filepath.Join(dir, "skein"), dir // its own: a test upgrades the peers
+	if err := exec.Command("cp", bin, lab.bin).Run(); err != nil {
+		panic(err)
+	}
 	if err := command("lab", "up", "--peers", "3", "--images", "../../build/images").Run(); err != nil {
 		fmt.Println("lab up:", err)
 		dump()

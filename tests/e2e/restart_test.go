@@ -80,8 +80,11 @@ func TestAPeerRestartedWithoutQuorumKeepsItsPodsRulesAndNames(t *testing.T) {
 			skein(t, "lab", "start", p)
 		}
 		healthy(t)
-		if after := kubectl(t, "get", "pods", "--field-selector", "spec.nodeName="+node, "-o", ofNode); !strings.Contains(after, before) {
-			t.Errorf("containers of %s changed:\nbefore\n%s\nafter\n%s", node, before, after)
+		after := kubectl(t, "get", "pods", "--field-selector", "spec.nodeName="+node, "-o", ofNode)
+		for line := range strings.Lines(before) { // others may have come since
+			if !strings.Contains(after, line) {
+				t.Errorf("%s has lost %sit has\n%s", node, line, after)
+			}
 		}
 	})
 	skein(t, "lab", "kill", node, "--daemon-only")

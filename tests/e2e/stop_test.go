@@ -50,8 +50,10 @@ func answers(t *testing.T, pod string) (yes, no int) {
 	return strings.Count(log, "yes\n"), strings.Count(log, "no\n")
 }
 
-func TestAPlannedStopLosesNoRequestAndNoName(t *testing.T) {
-	healthy(t)
+// startAskers runs the askers until the test ends, and returns what fails the test if one of
+// their questions was not answered since, or a container was started again.
+func startAskers(t *testing.T) (checkAnswers func()) {
+	t.Helper()
 	apply := command("kubectl", "apply", "-f", "-")
 	apply.Stdin = strings.NewReader(askers)
 	if err := apply.Run(); err != nil {
@@ -70,18 +72,29 @@ func TestAPlannedStopLosesNoRequestAndNoName(t *testing.T) {
 		})
 		_, before[pod] = answers(t, pod)
 	}
+	return func() {
+		t.Helper()
+		for pod, was := range before {
+			yes, no := answers(t, pod)
+			t.Logf("%s: %d questions were answered", pod, yes)
+			if no != was {
+				t.Errorf("%s: %d questions were not answered", pod, no-was)
+			}
+		}
+		if n := kubectl(t, "get", "pods", "lone", "asks-names", "-o", "jsonpath={.items[*].status.containerStatuses[0].restartCount}"); n != "0 0" {
+			t.Errorf("containers were started again: %s", n)
+		}
+	}
+}
+
+func TestAPlannedStopLosesNoRequestAndNoName(t *testing.T) {
+	healthy(t)
+	checkAnswers := startAskers(t)
 	skein(t, "lab", "stop", "p2")
 	time.Sleep(10 * time.Second)
 	skein(t, "lab", "start", "p2")
 	healthy(t)
-	for pod, was := range before {
-		if _, no := answers(t, pod); no != was {
-			t.Errorf("%s: %d questions were not answered during the stop", pod, no-was)
-		}
-	}
-	if n := kubectl(t, "get", "pods", "lone", "asks-names", "-o", "jsonpath={.items[*].status.containerStatuses[0].restartCount}"); n != "0 0" {
-		t.Errorf("containers were started again: %s", n)
-	}
+	checkAnswers()
 }
 
 func TestAMeshWhoseAddressesHaveAllChangedFindsItself(t *testing.T) {

@@ -41,7 +41,7 @@ func TestScripts(t *testing.T) {
 				return nil
 			},
 			Cmds: map[string]func(*testscript.TestScript, bool, []string){
-				"eventually": runEventually, "capture": captureOutput, "module": findModule,
+				"eventually": runEventually, "capture": captureOutput, "module": findModule, "metrics": awaitMetrics,
 			},
 		})
 	})

@@ -41,8 +41,10 @@ func specs() []any {
 		corev1.LimitRangeSpec{},
 		corev1.NodeSpec{},
 		storagev1.StorageClass{},
+		storagev1.CSIDriverSpec{},
 		networkingv1.NetworkPolicySpec{},
 		networkingv1.ServiceCIDRSpec{},
+		networkingv1.IngressSpec{},
 	}
 }
 

@@ -134,6 +134,7 @@ func TestLocalVolumes(t *testing.T) {
 		"create /persistentvolumes", "update /persistentvolumes", "delete /persistentvolumes", "patch /persistentvolumeclaims", "patch /persistentvolumeclaims/status",
 		"create storage.k8s.io/storageclasses", "create storage.k8s.io/csidrivers",
 		"get storage.k8s.io/csistoragecapacities", "create storage.k8s.io/csistoragecapacities", "update storage.k8s.io/csistoragecapacities",
+		"list storage.k8s.io/csistoragecapacities", "delete storage.k8s.io/csistoragecapacities", // those of classes that have gone
 		"get snapshot.storage.k8s.io/volumesnapshots", "get snapshot.storage.k8s.io/volumesnapshotclasses",
 		"get snapshot.storage.k8s.io/volumesnapshotcontents", "list snapshot.storage.k8s.io/volumesnapshotcontents", "watch snapshot.storage.k8s.io/volumesnapshotcontents",
 		"update snapshot.storage.k8s.io/volumesnapshotcontents", "update snapshot.storage.k8s.io/volumesnapshotcontents/status")...)...)

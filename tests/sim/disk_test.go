@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -19,8 +20,11 @@ import (
 type diskContents struct {
 	store *raft.InmemStore
 
-	mu       sync.Mutex // guards snapshot
+	mu       sync.Mutex // guards the fields below
 	snapshot *snapshot  // nil: none was completed
+	// tail is the file of the log's newest entries as it was last synced, and written as it
+	// is for those that read it now. Both are nil if all entries are in store.
+	tail, written []byte
 }
 
 func newDiskContents() *diskContents { return &diskContents{store: raft.NewInmemStore()} }
@@ -38,15 +42,83 @@ type simDisk struct {
 	rng           *rand.Rand
 	sync          time.Duration
 	crashed       bool
+	pending       []*func() error // writes that are neither there nor lost
 	losesUnsynced bool
 	full          bool   // takes no entry
+	broken        error  // of every write
 	dirty         uint64 // first log entry that was reported as synced and is not; 0: none
 }
 
 var errCrashed = errors.New("the machine has crashed")
 
-func (d *simDisk) storage() *raftstore.Storage {
-	return &raftstore.Storage{Logs: d, Stable: d, Snapshots: snapshots{d}, Close: func() error { return nil }}
+func (d *simDisk) storage() (*raftstore.Storage, error) {
+	s := &raftstore.Storage{Logs: d, Stable: d, Snapshots: snapshots{d}, Close: func() error { return nil }}
+	if d.tail == nil {
+		return s, nil
+	}
+	logs, err := raftstore.NewTail(tailFile{d}, slices.Clone(d.tail), d)
+	s.Logs = &oneByOne{LogStore: logs, turn: make(chan struct{}, 1)}
+	return s, err
+}
+
+// oneByOne lets one change of a log begin when the last has ended. The tail does so too, by a
+// mutex; but the time of a bubble stands still while a goroutine waits for one.
+type oneByOne struct {
+	raft.LogStore
+
+	turn chan struct{}
+}
+
+// StoreLogs implements [raft.LogStore].
+func (o *oneByOne) StoreLogs(l []*raft.Log) error {
+	o.turn <- struct{}{}
+	defer func() { <-o.turn }()
+	return o.LogStore.StoreLogs(l)
+}
+
+// DeleteRange implements [raft.LogStore].
+func (o *oneByOne) DeleteRange(from, to uint64) error {
+	o.turn <- struct{}{}
+	defer func() { <-o.turn }()
+	return o.LogStore.DeleteRange(from, to)
+}
+
+// tailFile is the file of the log's newest entries. A crash leaves each sector that was
+// written and not synced as it was before or after.
+type tailFile struct{ disk *simDisk }
+
+const sectorSize = 512
+
+// WriteAt implements [raftstore.FixedFile].
+func (f tailFile) WriteAt(b []byte, at int64) (int, error) {
+	f.disk.gate.waitOpen()
+	f.disk.mu.Lock()
+	defer f.disk.mu.Unlock()
+	if f.disk.crashed {
+		return 0, errCrashed
+	}
+	return copy(f.disk.written[at:], b), nil
+}
+
+// Sync implements [raftstore.FixedFile].
+func (f tailFile) Sync() error {
+	return f.disk.write(func() error {
+		copy(f.disk.tail, f.disk.written)
+		return nil
+	})
+}
+
+// Close implements [raftstore.FixedFile].
+func (tailFile) Close() error { return nil }
+
+// loseSectors leaves the tail's file as a crash does.
+func (d *simDisk) loseSectors() {
+	for n := 0; n < len(d.written); n += sectorSize {
+		if d.rng.IntN(2) == 0 {
+			copy(d.tail[n:n+sectorSize], d.written[n:])
+		}
+	}
+	copy(d.written, d.tail)
 }
 
 func (d *simDisk) write(do func() error) error {
@@ -57,24 +129,43 @@ func (d *simDisk) write(do func() error) error {
 		d.mu.Unlock()
 		return errCrashed
 	}
+	w := &do
+	d.pending = append(d.pending, w)
 	pause := d.sync/2 + time.Duration(d.rng.Int64N(int64(d.sync)))
 	d.mu.Unlock()
 	time.Sleep(pause)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.crashed {
-		return do()
+	if d.crashed {
+		return errCrashed // even if it is on the disk
 	}
-	if d.rng.IntN(2) == 0 {
-		_ = do() // it is on the disk, though the write was not acknowledged
+	d.pending = slices.DeleteFunc(d.pending, func(other *func() error) bool { return other == w })
+	if d.broken != nil && d.rng.IntN(2) == 0 { // else it is on the disk all the same
+		return d.broken
 	}
-	return errCrashed
+	return errors.Join(do(), d.broken)
+}
+
+// failWith has all writes fail from now on; nil ends that.
+func (d *simDisk) failWith(err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.broken = err
 }
 
 func (d *simDisk) crash() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.crashed {
+		return
+	}
 	d.crashed = true
+	for _, do := range d.pending {
+		if d.rng.IntN(2) == 0 {
+			_ = (*do)() // it is on the disk, though the write is not acknowledged
+		}
+	}
+	d.loseSectors()
 	if last, _ := d.store.LastIndex(); d.dirty > 0 && d.dirty <= last {
 		_ = d.store.DeleteRange(d.dirty, last)
 	}

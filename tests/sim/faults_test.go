@@ -22,7 +22,7 @@ import (
 func TestLeaderWithoutPowerHoldsUpNobody(t *testing.T) {
 	scenario(t, 3, 3, func(t *testing.T, m *mesh) {
 		t.Helper()
-		for round := range 10 {
+		for round := range 50 {
 			time.Sleep(5 * time.Second)
 			l := m.leader()
 			m.fabric.setLatency(5 * time.Millisecond) // many messages are in flight
@@ -31,12 +31,13 @@ func TestLeaderWithoutPowerHoldsUpNobody(t *testing.T) {
 			for w := range 8 {
 				writers.Go(func() {
 					for n := 0; off.Load() == 0; n++ {
+						if _, err := m.peers[(l+1+w%2)%3].running().Current(t.Context()); err != nil {
+							t.Errorf("read: %v", err)
+						}
 						m.put(t, (l+1+w%2)%3, fmt.Sprintf("/k/%d", w), fmt.Sprint(round, n))
 					}
-					// Both others must miss it, each within 3 s, and the one whose
-					// log is shorter may have stood for election in vain.
-					if took := time.Since(time.Unix(0, off.Load())); took > 5500*time.Millisecond {
-						t.Errorf("round %d: a write waited for %v", round, took)
+					if took := time.Since(time.Unix(0, off.Load())); took > 2*time.Second {
+						t.Errorf("round %d: a read and a write took %v", round, took)
 					}
 				})
 			}
@@ -146,7 +147,7 @@ func TestSpareThatDiesWithAVoterTakesNoQuorum(t *testing.T) {
 }
 
 // A voter whose machine lives, but whose daemon says nothing, holds its place
-// for a minute.
+// for longer than a planned stop may take, and for less than a minute.
 func TestSilentVoterIsReplacedAfterAMinute(t *testing.T) {
 	scenario(t, 4, 3, func(t *testing.T, m *mesh) {
 		t.Helper()
@@ -155,14 +156,14 @@ func TestSilentVoterIsReplacedAfterAMinute(t *testing.T) {
 		voters := m.peers[l].running().Status().Voters
 		silent := slices.IndexFunc(m.peers, func(p *peer) bool { return p != m.peers[l] && slices.Contains(voters, p.id) })
 		m.fabric.split([]member.ServerID{m.peers[silent].id}, withoutID(m.ids(), m.peers[silent].id), false)
-		time.Sleep(50 * time.Second)
+		time.Sleep(45 * time.Second)
 		if now := m.peers[l].running().Status().Voters; !slices.Contains(now, m.peers[silent].id) {
-			t.Errorf("after 50 s the voters are %v", now)
+			t.Errorf("after 45 s the voters are %v", now)
 		}
-		m.waitUntil("the spare votes in its place", func() bool {
-			now := m.peers[l].running().Status().Voters
-			return len(now) == 3 && !slices.Contains(now, m.peers[silent].id)
-		})
+		time.Sleep(15 * time.Second)
+		if now := m.peers[l].running().Status().Voters; len(now) != 3 || slices.Contains(now, m.peers[silent].id) {
+			t.Errorf("after a minute the voters are %v", now)
+		}
 		m.fabric.heal()
 		m.waitForAgreement()
 	})
@@ -273,6 +274,47 @@ func TestWriteRightAfterACutWaitsForTheLeader(t *testing.T) {
 			m.put(t, i, "/k", fmt.Sprint(n))
 			m.waitForAgreement()
 		}
+	})
+}
+
+// An upgrade goes from peer to peer: what only the new program knows is used when the last has
+// it, and a peer that comes back with the old one then keeps what it has.
+func TestNewFeaturesWaitForTheLastPeerWithAnOldProgram(t *testing.T) {
+	const before, after = fsm.MaxLevel, fsm.MaxLevel + 1
+	scenario(t, 3, 3, func(t *testing.T, m *mesh) {
+		t.Helper()
+		levels := func() (all []uint32) {
+			for _, p := range m.peers {
+				all = append(all, p.running().Status().FeatureLevel)
+			}
+			return all
+		}
+		m.waitUntil("all use what all know", func() bool { return slices.Equal(levels(), []uint32{before, before, before}) })
+		for i, p := range m.peers {
+			time.Sleep(time.Minute)
+			if got := levels(); slices.Max(got) != before {
+				t.Errorf("%d of 3 peers have the new program, and the mesh uses feature level %v", i, got)
+			}
+			m.stopPeer(i)
+			p.featureLevel = after
+			m.startPeer(i)
+			m.put(t, i, "/k", fmt.Sprint(i))
+			m.waitForAgreement()
+		}
+		m.waitUntil("all use what is new", func() bool { return slices.Equal(levels(), []uint32{after, after, after}) })
+		m.stopPeer(2)
+		m.peers[2].featureLevel = before
+		m.put(t, 0, "/k", "new")
+		m.startPeer(2)
+		old := m.peers[2].running()
+		m.waitUntil("the old program knows that it is too old", func() bool { return old.Status().Frozen != "" })
+		if len(m.peers[0].running().Status().Diverged) > 0 {
+			t.Error("its data count as wrong")
+		}
+		m.stopPeer(2)
+		m.peers[2].featureLevel = after
+		m.startPeer(2)
+		m.waitForAgreement()
 	})
 }
 

@@ -5,84 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
-	"github.com/anishathalye/porcupine"
-
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/tests/linear"
 )
 
-// Operations of clients on one register each. Values are unique, so that a
-// value stands for its revision too; the empty one is that of no key. Each write
-// goes to the register's mirror as well, in one transaction.
-type (
-	input struct {
-		key  string
-		kind string // get, put, cas
-		from string // cas: the value it replaces
-		to   string
-	}
-	output struct {
-		value   string // get: read; cas that failed: what stood there
-		held    bool   // cas
-		unknown bool
-	}
-)
-
+// mirror is the prefix of a second key that each write of a client changes too, in one
+// transaction.
 const mirror = "/mirror"
 
-// registerModel describes the promise of the store for one key.
-func registerModel() porcupine.Model {
-	return porcupine.Model{
-		Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
-			byKey := map[string][]porcupine.Operation{}
-			var keys []string
-			for _, op := range history {
-				k := op.Input.(input).key
-				if byKey[k] == nil {
-					keys = append(keys, k)
-				}
-				byKey[k] = append(byKey[k], op)
-			}
-			slices.Sort(keys)
-			var out [][]porcupine.Operation
-			for _, k := range keys {
-				out = append(out, byKey[k])
-			}
-			return out
-		},
-		Init: func() any { return "" },
-		Step: func(state, in, out any) (bool, any) {
-			now, i, o := state.(string), in.(input), out.(output)
-			switch {
-			case i.kind == "get":
-				return o.value == now, now
-			case i.kind == "put":
-				return true, i.to
-			case o.unknown && now == i.from:
-				return true, i.to
-			case o.unknown:
-				return true, now
-			case o.held:
-				return now == i.from, i.to
-			default:
-				return now != i.from && o.value == now, now
-			}
-		},
-		DescribeOperation: func(in, out any) string { return fmt.Sprintf("%+v → %+v", in, out) },
-	}
-}
-
-// history records operations with a clock that orders all of them: the bubble's
-// own stands still while they run.
+// history is what the clients of a simulated mesh saw.
 type history struct {
-	mu         sync.Mutex // guards the fields below
-	clock      int64
-	ops        []porcupine.Operation
-	unknown    int
+	linear.History
+
+	mu         sync.Mutex                // guards the fields below
 	revs       map[store.Revision]string // of acknowledged writes
 	violations []string                  // of the invariants, in words
 	fenced     []fenced
@@ -92,25 +31,6 @@ type history struct {
 type fenced struct {
 	fence role.Fence
 	rev   store.Revision
-}
-
-func (h *history) tick() int64 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.clock++
-	return h.clock
-}
-
-func (h *history) add(client int, call int64, in input, out output) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.clock++
-	op := porcupine.Operation{ClientId: client, Input: in, Call: call, Output: out, Return: h.clock}
-	if out.unknown {
-		h.unknown++
-		op.Return = 1 << 40 // it may take effect at any time
-	}
-	h.ops = append(h.ops, op)
 }
 
 func (h *history) addViolation(format string, args ...any) {
@@ -126,17 +46,6 @@ func (h *history) recordWrite(rev store.Revision, value string) {
 		h.violations = append(h.violations, fmt.Sprintf("%s and %s at revision %d", old, value, rev))
 	}
 	h.revs[rev] = value
-}
-
-// linearizable reports whether some order explains all that the clients saw.
-func (h *history) linearizable() porcupine.CheckResult {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	res := porcupine.Ok
-	if !porcupine.CheckOperations(registerModel(), h.ops) {
-		res = porcupine.Illegal
-	}
-	return res
 }
 
 // runClient uses one peer's store until ctx ends, whichever peer leads. While the
@@ -164,7 +73,7 @@ func (m *mesh) runClient(ctx context.Context, h *history, id int, p *peer, rng *
 			if rng.IntN(6) == 0 {
 				value = ""
 			}
-			h.write(op, s, id, input{key: key, kind: "put", to: value}, nil)
+			h.write(op, s, id, linear.Input{Key: key, Kind: linear.Put, To: value}, nil)
 		default:
 			if e, ok := h.get(op, s, id, key); ok {
 				h.cas(op, s, id, key, e, value)
@@ -175,7 +84,7 @@ func (m *mesh) runClient(ctx context.Context, h *history, id int, p *peer, rng *
 }
 
 func (h *history) get(ctx context.Context, s store.Store, id int, key string) (*store.KeyValue, bool) {
-	call := h.tick()
+	call := h.Tick()
 	v, err := s.Current(ctx)
 	if err != nil {
 		return nil, false // a read that failed says nothing
@@ -184,42 +93,42 @@ func (h *history) get(ctx context.Context, s store.Store, id int, key string) (*
 	if twin := v.Get(mirror + key); (e == nil) != (twin == nil) || e != nil && e.ModRevision != twin.ModRevision {
 		h.addViolation("half a transaction at %d: %+v, %+v", v.Revision(), e, twin)
 	}
-	out := output{}
+	out := linear.Output{}
 	if e != nil {
-		out.value = string(e.Value)
+		out.Value = string(e.Value)
 	}
-	h.add(id, call, input{key: key, kind: "get"}, out)
+	h.Add(id, call, linear.Input{Key: key, Kind: linear.Get}, out)
 	return e, true
 }
 
 func (h *history) cas(ctx context.Context, s store.Store, id int, key string, e *store.KeyValue, value string) {
 	g := store.Compare{Key: key}
-	in := input{key: key, kind: "cas", to: value}
+	in := linear.Input{Key: key, Kind: linear.Swap, To: value}
 	if e != nil {
-		g.ModRevision, in.from = e.ModRevision, string(e.Value)
+		g.ModRevision, in.From = e.ModRevision, string(e.Value)
 	}
 	h.write(ctx, s, id, in, []store.Compare{g})
 }
 
-func (h *history) write(ctx context.Context, s store.Store, id int, in input, guards []store.Compare) {
-	call := h.tick()
-	gone := in.to == ""
+func (h *history) write(ctx context.Context, s store.Store, id int, in linear.Input, guards []store.Compare) {
+	call := h.Tick()
+	gone := in.To == ""
 	res, err := s.Propose(ctx, store.Txn{Compare: guards, Ops: []store.Op{
-		{Key: in.key, Value: []byte(in.to), Delete: gone},
-		{Key: mirror + in.key, Value: []byte(in.to), Delete: gone},
+		{Key: in.Key, Value: []byte(in.To), Delete: gone},
+		{Key: mirror + in.Key, Value: []byte(in.To), Delete: gone},
 	}})
 	switch {
 	case err == nil:
-		out := output{held: res.Succeeded}
+		out := linear.Output{Held: res.Succeeded}
 		if res.Succeeded && (!gone || res.PrevKVs[0] != nil) {
-			h.recordWrite(res.Revision, in.to)
+			h.recordWrite(res.Revision, in.To)
 		}
 		if res.Conflict != nil {
-			out.value = string(res.Conflict.Value)
+			out.Value = string(res.Conflict.Value)
 		}
-		h.add(id, call, in, out)
+		h.Add(id, call, in, out)
 	case errors.Is(err, store.ErrUnknown):
-		h.add(id, call, in, output{unknown: true})
+		h.Add(id, call, in, linear.Output{Unknown: true})
 	default: // all other errors promise that nothing happened
 	}
 }

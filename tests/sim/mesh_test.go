@@ -1,18 +1,21 @@
 package sim_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/role"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/raftstore"
 	"skein.dev/skein/raftstore/fsm"
@@ -29,6 +32,9 @@ type mesh struct {
 	snapshotBytes int               // of a peer that starts
 	limits        fsm.Limits        // likewise
 	replaced      []member.ServerID // servers whose data are lost
+	mostVoters    int               // as the setting has it; 0: by size
+	hasSlowDisk   bool              // one peer's disk is always slow
+	hasTails      bool              // the newest entries are in files, as on real disks
 
 	mu          sync.Mutex // guards the fields below
 	hashes      map[store.Revision]string
@@ -50,10 +56,11 @@ type peer struct {
 	drive          *simDisk
 	net            *network
 	cancel         context.CancelFunc
-	dead           bool // as the mesh's members are told
-	leaving        bool // likewise
-	dataLost       bool // its store has ended because its data are wrong
-	withoutMembers bool // it is told of no member: its records come with the log
+	dead           bool   // as the mesh's members are told
+	leaving        bool   // likewise
+	dataLost       bool   // its store has ended because its data are wrong
+	withoutMembers bool   // it is told of no member: its records come with the log
+	featureLevel   uint32 // that its program understands; 0: this one's
 }
 
 func newMesh(t *testing.T, seed uint64, n int) *mesh {
@@ -84,6 +91,10 @@ func (m *mesh) addPeer() *peer {
 
 // attachDisk returns a disk with the contents of p's; it fails once g is shut.
 func (m *mesh) attachDisk(p *peer, g *processGate) *simDisk {
+	if m.hasTails && p.platter.tail == nil {
+		p.platter.tail = raftstore.EmptyTail(8 << 10)
+		p.platter.written = slices.Clone(p.platter.tail)
+	}
 	return &simDisk{diskContents: p.platter, gate: g, rng: rand.New(rand.NewPCG(m.rng.Uint64(), 2)), sync: 500 * time.Microsecond}
 }
 
@@ -94,13 +105,19 @@ func (m *mesh) startPeer(i int) {
 	if p.net != nil {
 		p.net.shutDown()
 	}
-	g := newGate(m.rng.Uint64())
+	g := newGate(m.rng.Uint64(), p.name)
 	n, id := &network{fabric: m.fabric, id: p.id, gate: g}, p.id
 	d := m.attachDisk(p, g)
+	limits := m.limits
+	limits.FeatureLevel = p.featureLevel
+	storage, err := d.storage()
+	if err != nil {
+		m.t.Fatalf("open the disk of %s: %v", p.id, err)
+	}
 	s, err := raftstore.Open(raftstore.Config{
-		ServerID: p.id, Name: p.name, Address: p.address, Bootstrap: p.founder, Storage: d.storage(),
+		ServerID: p.id, Name: p.name, Address: p.address, Bootstrap: p.founder, Storage: storage,
 		Raft: n.endpoint(p.address, ":raft"), PeerRPC: n.endpoint(p.address, ":link"),
-		SnapshotBytes: m.snapshotBytes, Limits: m.limits, Log: slog.New(g),
+		SnapshotBytes: m.snapshotBytes, Limits: limits, Log: slog.New(g),
 	})
 	if err != nil {
 		m.t.Fatalf("open %s: %v", p.id, err)
@@ -286,11 +303,11 @@ func (m *mesh) checkInvariants() {
 	}
 }
 
-// waitUntil waits until a condition holds, for at most a minute of the bubble's
-// time.
+// waitUntil waits until a condition holds, for at most two minutes of the bubble's
+// time: a peer that was lost often waits for one until it may vote.
 func (m *mesh) waitUntil(what string, ok func() bool) {
 	m.t.Helper()
-	for range 600 {
+	for range 1200 {
 		if ok() {
 			return
 		}
@@ -301,7 +318,7 @@ func (m *mesh) waitUntil(what string, ok func() bool) {
 			m.t.Logf("%s: %+v", p.id, s.Status())
 		}
 	}
-	m.t.Fatalf("not within a minute: %s", what)
+	m.t.Fatalf("not within two minutes: %s", what)
 }
 
 // waitForAgreement waits until all running peers show one revision and hash.
@@ -324,6 +341,31 @@ func (m *mesh) waitForAgreement() {
 		return true
 	})
 	m.checkInvariants()
+}
+
+// changeMostVoters changes the setting of how many peers vote; 0: by size.
+func (m *mesh) changeMostVoters(most int) {
+	m.t.Helper()
+	value := setting.BySize
+	if most > 0 {
+		value = strconv.Itoa(most)
+	}
+	m.waitUntil("the number of voters is set", func() bool {
+		l := m.leader()
+		if l < 0 {
+			return false
+		}
+		ctx, cancel := context.WithTimeout(m.t.Context(), 3*time.Second)
+		defer cancel()
+		_, err := m.peers[l].running().Propose(ctx, store.Txn{Ops: []store.Op{{Key: setting.Key(setting.Voters), Value: []byte(value)}}})
+		return err == nil
+	})
+	m.mostVoters = most
+}
+
+// votersOf returns how many of n peers vote when all are well.
+func (m *mesh) votersOf(n int) int {
+	return min(cmp.Or(m.mostVoters, 5), (n-1)/2*2+1)
 }
 
 // waitForVoters waits until the configuration has so many voters and servers.

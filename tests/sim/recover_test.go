@@ -11,8 +11,12 @@ import (
 func (m *mesh) recoverFrom(i int) {
 	m.t.Helper()
 	p := m.peers[i]
-	d := m.attachDisk(p, newGate(m.rng.Uint64()))
-	if _, err := raftstore.Recover(raftstore.Config{ServerID: p.id, Name: p.name, Storage: d.storage()}, "second"); err != nil {
+	d := m.attachDisk(p, newGate(m.rng.Uint64(), p.name))
+	storage, err := d.storage()
+	if err == nil {
+		_, err = raftstore.Recover(raftstore.Config{ServerID: p.id, Name: p.name, Storage: storage}, "second")
+	}
+	if err != nil {
 		m.t.Fatalf("recover %s: %v", p.id, err)
 	}
 }

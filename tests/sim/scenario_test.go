@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -23,6 +24,9 @@ func scenario(t *testing.T, n, voters int, do func(t *testing.T, m *mesh)) {
 		defer m.stopAll()
 		for i := range m.peers {
 			m.startPeer(i)
+		}
+		if voters != m.votersOf(n) {
+			m.changeMostVoters(voters)
 		}
 		m.waitForVoters(voters, n)
 		do(t, m)
@@ -47,10 +51,39 @@ func TestTwoPeersKeepOneVoter(t *testing.T) {
 	})
 }
 
-func TestFivePeersHaveThreeVoters(t *testing.T) {
-	scenario(t, 5, 3, func(_ *testing.T, m *mesh) {
-		time.Sleep(10 * time.Second)
-		m.waitForVoters(3, 5)
+func TestFivePeersHaveAsManyVotersAsIsSet(t *testing.T) {
+	scenario(t, 5, 5, func(t *testing.T, m *mesh) {
+		t.Helper()
+		for _, most := range []int{3, 1, 5, 0} {
+			m.changeMostVoters(most)
+			m.waitForVoters(m.votersOf(5), 5)
+			m.put(t, most%5, "/k", "v")
+		}
+	})
+}
+
+// Of five voters any two may be lost at once; then the others are three voters, and may
+// lose one more.
+func TestThreeOfFivePeersMayBeLostOneAfterTheOther(t *testing.T) {
+	scenario(t, 5, 5, func(t *testing.T, m *mesh) {
+		t.Helper()
+		time.Sleep(3 * time.Second)
+		lost := 0
+		for _, together := range []int{2, 1} {
+			for range together {
+				m.cutPower(m.leader())
+				m.waitUntil("another leader", func() bool { return m.leader() >= 0 })
+			}
+			for _, p := range m.peers {
+				p.mu.Lock()
+				p.dead = p.store == nil
+				p.mu.Unlock()
+			}
+			m.sendMembers()
+			lost += together
+			m.put(t, m.leader(), "/k", fmt.Sprint(lost))
+			m.waitForVoters(3, 5)
+		}
 	})
 }
 
@@ -78,7 +111,7 @@ func TestLoneWriteIsPushedToFollowers(t *testing.T) {
 	})
 }
 
-func TestDeadLeaderIsReplacedWithinThreeSeconds(t *testing.T) {
+func TestDeadLeaderIsReplacedWithinTwoSeconds(t *testing.T) {
 	scenario(t, 3, 3, func(t *testing.T, m *mesh) {
 		t.Helper()
 		for round := range 10 {
@@ -92,7 +125,7 @@ func TestDeadLeaderIsReplacedWithinThreeSeconds(t *testing.T) {
 			m.killPeer(l)
 			died := time.Now()
 			m.put(t, other, "/k", fmt.Sprint(round))
-			if took := time.Since(died); took > 3*time.Second {
+			if took := time.Since(died); took > 2*time.Second {
 				t.Errorf("round %d: the next write took %v", round, took)
 			}
 			events, _, err := w.Next(t.Context(), true)
@@ -291,7 +324,10 @@ func TestRolesMoveFromTheDeadAndTheHung(t *testing.T) {
 		before := holders()
 		fence := role.Fence{Role: role.Scheduler, Epoch: m.peers[m.leader()].running().Assignments()[1].Epoch}
 		hung.Store(before[role.Scheduler])
-		m.waitUntil("the hung holder loses its role", func() bool { return holders()[role.Scheduler] != before[role.Scheduler] })
+		time.Sleep(4500 * time.Millisecond)
+		if holders()[role.Scheduler] == before[role.Scheduler] {
+			t.Fatal("the hung holder still has its role")
+		}
 		_, err := m.peers[0].running().Propose(t.Context(), store.Txn{
 			Ops: []store.Op{{Key: "/bind", Value: []byte("x")}}, Fence: &fence,
 		})
@@ -346,12 +382,35 @@ func TestIdleMeshWritesNothing(t *testing.T) {
 		for _, p := range m.peers {
 			before = append(before, p.running().Status())
 		}
-		time.Sleep(10 * time.Minute)
+		time.Sleep(time.Hour)
 		for i, p := range m.peers {
 			after := p.running().Status()
 			if after.Appends != before[i].Appends || after.Term != before[i].Term {
 				t.Errorf("%s: appends %d → %d, term %d → %d", p.id, before[i].Appends, after.Appends, before[i].Term, after.Term)
 			}
+		}
+	})
+}
+
+// The leader's disk becomes slow. Another peer leads then, and a spare votes in its place;
+// writes take as long as before.
+func TestALeaderWithASlowDiskGivesWay(t *testing.T) {
+	scenario(t, 4, 3, func(t *testing.T, m *mesh) {
+		t.Helper()
+		l := m.leader()
+		m.peers[l].drive.setSync(300 * time.Millisecond)
+		for n := range 40 {
+			m.put(t, (l+1)%4, "/k", fmt.Sprint(n))
+			time.Sleep(100 * time.Millisecond)
+		}
+		m.waitUntil("another leads, and the slow one has no vote", func() bool {
+			now := m.leader()
+			return now >= 0 && now != l && !slices.Contains(m.peers[now].running().Status().Voters, m.peers[l].id)
+		})
+		begun := time.Now()
+		m.put(t, (l+1)%4, "/k", "v")
+		if took := time.Since(begun); took > 50*time.Millisecond {
+			t.Errorf("a write took %v", took)
 		}
 	})
 }

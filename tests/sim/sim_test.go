@@ -8,14 +8,14 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/anishathalye/porcupine"
-
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/tests/linear"
 )
 
 // seeds returns how many histories a run tries: SKEIN_SIM_SEEDS, else 100, or 10
@@ -46,6 +46,11 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 	}
 	for seed := first; seed < first+seeds(t); seed++ {
 		t.Run("seed "+strconv.Itoa(seed), func(t *testing.T) {
+			t.Cleanup(func() {
+				if t.Failed() {
+					t.Logf("again: SKEIN_SIM_SEED=%d SKEIN_SIM_SEEDS=1 go test ./tests/sim -run TestHistories -count 20", seed)
+				}
+			})
 			synctest.Test(t, func(t *testing.T) { runHistory(t, uint64(seed)) })
 		})
 	}
@@ -56,12 +61,13 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 func runHistory(t *testing.T, seed uint64) {
 	t.Helper()
 	m := newMesh(t, seed, 3+int(seed%3))
+	m.hasSlowDisk, m.hasTails = seed%4 == 3, seed%2 == 0
 	m.limits.Events = 150 // a watch that lags for some seconds must list anew
 	defer m.stopAll()
 	for i := range m.peers {
 		m.startPeer(i)
 	}
-	m.waitForVoters(3, len(m.peers))
+	m.waitForVoters(m.votersOf(len(m.peers)), len(m.peers))
 
 	h := &history{revs: map[store.Revision]string{}}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -112,10 +118,11 @@ func runHistory(t *testing.T, seed uint64) {
 	if h.checkFences(m.epochStarts); len(h.violations) > 0 {
 		t.Errorf("seed %d: %s", seed, strings.Join(h.violations, "\n"))
 	}
-	if h.linearizable() != porcupine.Ok {
-		t.Errorf("seed %d: not linearizable: %d operations", seed, len(h.ops))
+	if err := h.Check(0); err != nil {
+		t.Errorf("seed %d: %v", seed, err)
 	}
-	t.Logf("%d peers, %d operations, %d unknown, %d fenced, revision %d", len(m.peers), len(h.ops), h.unknown, len(h.fenced), m.peers[m.memberIndexes()[0]].running().Local().Revision())
+	all, unknown := h.Count()
+	t.Logf("%d peers, %d operations, %d unknown, %d fenced, revision %d", len(m.peers), all, unknown, len(h.fenced), m.peers[m.memberIndexes()[0]].running().Local().Revision())
 	for _, w := range watchers {
 		t.Logf("watch %s: %d events, %d lists", w.prefix, w.events, w.lists)
 	}
@@ -137,7 +144,7 @@ func (m *mesh) injectFault() {
 	if m.rng.IntN(4) == 0 { // and another peer is stopped, until it is over
 		m.suspend(members[m.rng.IntN(len(members))])
 	}
-	switch m.rng.IntN(17) {
+	switch m.rng.IntN(22) {
 	case 0, 1: // one is cut off
 		m.fabric.split([]member.ServerID{m.peers[victim].id}, withoutID(ids, m.peers[victim].id), false)
 	case 2: // halves
@@ -182,10 +189,12 @@ func (m *mesh) injectFault() {
 		for _, i := range moved {
 			m.startPeer(i)
 		}
-	case 12: // one more joins
-		if len(members) < 6 {
-			m.addPeer()
-			m.startPeer(len(m.peers) - 1)
+	case 12: // one more joins, or two at once
+		for range 1 + m.rng.IntN(2) {
+			if len(m.memberIndexes()) < 6 {
+				m.addPeer()
+				m.startPeer(len(m.peers) - 1)
+			}
 		}
 	case 13: // one leaves for good
 		if len(members) > 3 {
@@ -211,6 +220,18 @@ func (m *mesh) injectFault() {
 		for _, i := range members {
 			m.resume(i, 0)
 		}
+	case 17: // two no longer reach each other, and all others reach both
+		m.fabric.split(ids[:1], ids[1:2], false)
+	case 18: // the same in one direction
+		m.fabric.split(ids[:1], ids[1:2], true)
+	case 19: // one half is not heard by the other
+		m.fabric.split(ids[:len(ids)/2], ids[len(ids)/2:], true)
+	case 20: // an operator wants another number of voters
+		m.changeMostVoters(3 * m.rng.IntN(2))
+	case 21: // a disk fails for a while
+		m.peers[victim].drive.failWith(syscall.EIO)
+		m.sleepRandom(0, 6*time.Second)
+		m.peers[victim].drive.failWith(nil)
 	case 6: // a planned restart
 		m.stopPeer(victim)
 		m.startPeer(victim)
@@ -228,12 +249,16 @@ func (m *mesh) injectFault() {
 	m.sleepRandom(0, 3*time.Second)
 }
 
-// setDelays sets the delay of the network and the time of a disk's fsync.
+// setDelays sets the delay of the network and the time of a disk's fsync. In some meshes
+// the disk of one peer is always twenty times slower.
 func (m *mesh) setDelays(wire, sync time.Duration) {
 	m.fabric.setLatency(wire)
-	for _, p := range m.peers {
-		if p.running() != nil {
-			p.drive.setSync(sync)
+	for i, p := range m.peers {
+		if p.running() == nil {
+			continue
+		}
+		if p.drive.setSync(sync); m.hasSlowDisk && i == 1 {
+			p.drive.setSync(20 * sync)
 		}
 	}
 }
@@ -256,10 +281,11 @@ func (m *mesh) waitUntilHealthy() {
 	m.fabric.heal()
 	m.resumeAll(0)
 	m.setDelays(200*time.Microsecond, 500*time.Microsecond)
-	m.waitForVoters(3, len(m.memberIndexes()))
-	m.waitUntil("all follow one leader, and know of three voters", func() bool {
+	voters := m.votersOf(len(m.memberIndexes()))
+	m.waitForVoters(voters, len(m.memberIndexes()))
+	m.waitUntil("all follow one leader, and know all voters", func() bool {
 		for _, i := range m.memberIndexes() {
-			if st := m.peers[i].running().Status(); !st.Quorum || st.Applied+64 < st.Committed || len(st.Voters) != 3 {
+			if st := m.peers[i].running().Status(); !st.Quorum || st.Applied+64 < st.Committed || len(st.Voters) != voters {
 				return false
 			}
 		}
@@ -309,16 +335,16 @@ func TestLyingDriveIsCaught(t *testing.T) {
 		m.waitUntil("a leader", func() bool { return m.leader() == 0 })
 		m.peers[0].drive.loseUnsynced()
 		h := &history{revs: map[store.Revision]string{}}
-		h.write(t.Context(), m.peers[0].running(), 0, input{key: "/r/0", kind: "put", to: "x"}, nil)
+		h.write(t.Context(), m.peers[0].running(), 0, linear.Input{Key: "/r/0", Kind: linear.Put, To: "x"}, nil)
 		h.get(t.Context(), m.peers[0].running(), 0, "/r/0")
-		if h.linearizable() != porcupine.Ok {
-			t.Fatal("not linearizable before the crash")
+		if err := h.Check(0); err != nil {
+			t.Fatalf("before the crash: %v", err)
 		}
 		m.killPeer(0)
 		m.startPeer(0)
 		m.waitUntil("a leader", func() bool { return m.leader() == 0 })
 		h.get(t.Context(), m.peers[0].running(), 0, "/r/0")
-		if h.linearizable() == porcupine.Ok {
+		if h.Check(0) == nil {
 			t.Fatal("a lost write went unnoticed")
 		}
 	})

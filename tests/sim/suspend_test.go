@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,13 +25,22 @@ import (
 // run on, and the goroutines that they wake come to wait here too.
 type processGate struct {
 	shut atomic.Pointer[chan struct{}] // nil: open
+	log  slog.Handler                  // nil: what the peer logs is not shown
 
 	mu  sync.Mutex // guards the fields below
 	rng *rand.Rand
 	lag time.Duration
 }
 
-func newGate(seed uint64) *processGate { return &processGate{rng: rand.New(rand.NewPCG(seed, 3))} }
+// newGate returns the gate of a process of the named peer. With SKEIN_SIM_LOG set, its log
+// goes to the standard error.
+func newGate(seed uint64, peer member.Name) *processGate {
+	g := &processGate{rng: rand.New(rand.NewPCG(seed, 3))}
+	if os.Getenv("SKEIN_SIM_LOG") != "" {
+		g.log = slog.NewTextHandler(os.Stderr, nil).WithAttrs([]slog.Attr{slog.String("peer", string(peer))})
+	}
+	return g
+}
 
 // waitOpen returns when the process runs.
 func (g *processGate) waitOpen() {
@@ -60,11 +70,11 @@ func (g *processGate) open(lag time.Duration) {
 	}
 }
 
-// Enabled implements [slog.Handler]. Nothing is ever logged.
-func (g *processGate) Enabled(context.Context, slog.Level) bool { g.waitOpen(); return false }
+// Enabled implements [slog.Handler].
+func (g *processGate) Enabled(context.Context, slog.Level) bool { g.waitOpen(); return g.log != nil }
 
 // Handle implements [slog.Handler].
-func (*processGate) Handle(context.Context, slog.Record) error { return nil }
+func (g *processGate) Handle(ctx context.Context, r slog.Record) error { return g.log.Handle(ctx, r) }
 
 // WithAttrs implements [slog.Handler].
 func (g *processGate) WithAttrs([]slog.Attr) slog.Handler { return g }

@@ -71,7 +71,8 @@ func (g *Guest) Run(ctx context.Context) error {
 		"-accel", "tcg", "-M", "q35", "-cpu", "max", "-smp", "2", "-m", fmt.Sprint(g.Memory),
 		"-nographic", "-no-reboot", "-nodefaults", "-serial", "stdio", "-nic", "none",
 		"-kernel", g.Kernel.Image, "-initrd", archive,
-		"-append", "console=ttyS0 quiet panic=-1 mitigations=off random.trust_cpu=on")
+		// On a busy machine the kernel would find that its timer does not work.
+		"-append", "console=ttyS0 quiet panic=-1 mitigations=off random.trust_cpu=on no_timer_check")
 	cmd.Stdout = io.MultiWriter(g.Console, &seen)
 	cmd.Stderr = cmd.Stdout
 	err := cmd.Run()

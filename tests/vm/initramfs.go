@@ -18,7 +18,9 @@ type Tree struct {
 	w    *bufio.Writer
 	ino  int
 	dirs map[string]bool
-	err  error
+	// libraries are those that programs have brought.
+	libraries []string
+	err       error
 }
 
 // NewTree starts an archive on w; call Close when all is added.

@@ -11,7 +11,7 @@ var SchemeGroupVersion = schema.GroupVersion{Group: "mesh.skein.dev", Version: "
 
 // AddToScheme registers the group's kinds in s.
 func AddToScheme(s *runtime.Scheme) error {
-	s.AddKnownTypes(SchemeGroupVersion, &Peer{}, &PeerList{})
+	s.AddKnownTypes(SchemeGroupVersion, &Peer{}, &PeerList{}, &AddressPool{}, &AddressPoolList{})
 	metav1.AddToGroupVersion(s, SchemeGroupVersion)
 	return nil
 }
@@ -19,8 +19,11 @@ func AddToScheme(s *runtime.Scheme) error {
 // Class says how much a machine is trusted with.
 type Class string
 
-// Full peers hold the cluster's state; others come later.
-const Full Class = "Full"
+// The classes.
+const (
+	Full   Class = "Full"   // has the cluster's state and keys
+	Worker Class = "Worker" // runs pods, and has nothing of both
+)
 
 // Peer is one machine of the mesh. Its name is the peer's and its Node's.
 //
@@ -34,15 +37,17 @@ type Peer struct {
 
 // PeerSpec holds the address, the key and the roles of a peer.
 type PeerSpec struct {
-	// ServerID is the raft server id of the peer's data directory.
+	// ServerID is the raft server id of the peer's data directory; a worker's is in no
+	// raft configuration.
 	ServerID string `json:"serverID"`
-	// Class is Full for a peer with a replica.
+	// Class is Full for a peer with a replica, Worker for one without.
 	Class Class `json:"class"`
 	// Addresses are the IP addresses peers dial, the preferred one first.
 	Addresses []string `json:"addresses"`
 	// Port is the peer's one port, 6443 by default.
 	Port int32 `json:"port"`
-	// Fingerprint is the hex SHA-256 of the public key (SPKI) of the peer's certificate.
+	// Fingerprint is the hex SHA-256 of the public key (SPKI) of the peer's certificate, or
+	// of the worker's two.
 	Fingerprint string `json:"fingerprint"`
 	// Zone is the failure domain voters are spread over; may be empty.
 	Zone string `json:"zone,omitempty"`
@@ -65,4 +70,41 @@ type PeerList struct {
 	metav1.ListMeta `json:"metadata,omitempty"` //nolint:modernize // as all of Kubernetes' kinds have it
 
 	Items []Peer `json:"items"`
+}
+
+// AddressPool has addresses that Services of type LoadBalancer get, and at which peers answer
+// clients outside of the cluster.
+//
+// +k8s:deepcopy-gen:interfaces=k8s.io/apimachinery/pkg/runtime.Object
+type AddressPool struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata,omitempty"` //nolint:modernize // as all of Kubernetes' kinds have it
+
+	Spec AddressPoolSpec `json:"spec"`
+}
+
+// AddressPoolSpec says which addresses there are, and for whom.
+type AddressPoolSpec struct {
+	// Addresses are prefixes like 192.0.2.64/28 and ranges like 192.0.2.10-192.0.2.20, of IPv4
+	// and IPv6. No machine may have one of them.
+	// +listType=set
+	Addresses []string `json:"addresses"`
+	// AutoAssign gives addresses of the pool also to Services that do not name it. Default: true.
+	AutoAssign *bool `json:"autoAssign,omitempty"`
+	// Namespaces are those whose Services may have addresses of the pool; empty: all.
+	// +listType=set
+	Namespaces []string `json:"namespaces,omitempty"`
+	// NodeSelector has labels of the machines that may answer for the addresses, if not all
+	// are in their network.
+	NodeSelector map[string]string `json:"nodeSelector,omitempty"`
+}
+
+// AddressPoolList is a list of pools.
+//
+// +k8s:deepcopy-gen:interfaces=k8s.io/apimachinery/pkg/runtime.Object
+type AddressPoolList struct {
+	metav1.TypeMeta `json:",inline"`
+	metav1.ListMeta `json:"metadata,omitempty"` //nolint:modernize // as all of Kubernetes' kinds have it
+
+	Items []AddressPool `json:"items"`
 }

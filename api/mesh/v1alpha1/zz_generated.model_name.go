@@ -6,6 +6,21 @@
 package v1alpha1
 
 // OpenAPIModelName returns the OpenAPI model name for this type.
+func (in AddressPool) OpenAPIModelName() string {
+	return "dev.skein.mesh.v1alpha1.AddressPool"
+}
+
+// OpenAPIModelName returns the OpenAPI model name for this type.
+func (in AddressPoolList) OpenAPIModelName() string {
+	return "dev.skein.mesh.v1alpha1.AddressPoolList"
+}
+
+// OpenAPIModelName returns the OpenAPI model name for this type.
+func (in AddressPoolSpec) OpenAPIModelName() string {
+	return "dev.skein.mesh.v1alpha1.AddressPoolSpec"
+}
+
+// OpenAPIModelName returns the OpenAPI model name for this type.
 func (in Peer) OpenAPIModelName() string {
 	return "dev.skein.mesh.v1alpha1.Peer"
 }

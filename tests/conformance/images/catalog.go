@@ -145,7 +145,7 @@ func (m maker) makeShells(ctx context.Context, out map[manifest.ImageID]image) e
 	nonroot.user = "1234"
 	out[manifest.NonRoot] = nonroot
 	for id, packages := range map[manifest.ImageID][]string{
-		manifest.GlibcDnsTesting: {"libc-bin", "dash", "bind9-dnsutils", "bind9-host"},
+		manifest.GlibcDnsTesting: {"libc-bin", "dash", "coreutils", "bind9-dnsutils", "bind9-host"},
 		manifest.Perl:            {"libc-bin", "dash", "perl", "perl-base", "perl-modules-5.36"},
 		manifest.IpcUtils:        {"libc-bin", "dash", "util-linux"},
 	} {

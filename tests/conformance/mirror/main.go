@@ -1,9 +1,9 @@
-// Command mirror is a registry on a loopback port that holds the images of a
-// tar, for tests that insist on a pull where no registry can be reached.
+// Command mirror is a registry on a loopback port that holds the images of some
+// tars, for tests that insist on a pull where no registry can be reached.
 // Its invariant: it serves until its standard input ends, so that it never
 // outlives who started it.
 //
-//	mirror -images build/conformance/images/images.tar -blobs DIR -listen 127.0.0.1:5000
+//	mirror -images build/conformance/images -blobs DIR -listen 127.0.0.1:5000
 package main
 
 import (
@@ -17,6 +17,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -26,7 +27,7 @@ import (
 )
 
 func main() {
-	images := flag.String("images", "", "tar of images")
+	images := flag.String("images", "", "directory with .tar files of images")
 	blobs := flag.String("blobs", "", "directory for layers; several mirrors may share one")
 	listen := flag.String("listen", "127.0.0.1:5000", "address to listen at, which must be loopback")
 	flag.Parse()
@@ -62,7 +63,11 @@ func run(ctx context.Context, images, blobs, listen string) error {
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(ln) }()
-	if err := pushImages(ctx, ln.Addr().String(), images); err != nil {
+	tars, err := filepath.Glob(filepath.Join(images, "*.tar"))
+	for _, tar := range tars {
+		err = errors.Join(err, pushImages(ctx, ln.Addr().String(), tar))
+	}
+	if err != nil {
 		_ = server.Close()
 		return errors.Join(err, ignoreClosed(<-served))
 	}

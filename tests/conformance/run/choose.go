@@ -24,6 +24,16 @@ type choice struct {
 	// choose, an expression of ginkgo's; empty: ordinary.
 	beyond bool
 	labels string
+	// driver is a file that describes a CSI driver; with it the suite has tests of that driver.
+	driver string
+}
+
+// suiteFlags returns the flags that decide which tests the suite has.
+func (c choice) suiteFlags() []string {
+	if c.driver == "" {
+		return []string{"--provider=skeleton"}
+	}
+	return []string{"--provider=skeleton", "--storage.testdriver=" + c.driver}
 }
 
 // ordinary leaves out alpha features, clouds and Windows.
@@ -53,7 +63,7 @@ func (t test) isSerial() bool {
 func (c choice) chooseTests(ctx context.Context, suite string) ([]test, error) {
 	all, err := conformanceTests()
 	if c.beyond {
-		all, err = listBeyond(ctx, suite, cmp.Or(c.labels, ordinary))
+		all, err = c.listBeyond(ctx, suite)
 	}
 	if err != nil {
 		return nil, err
@@ -102,15 +112,15 @@ func conformanceTests() ([]test, error) {
 
 // listBeyond returns the suite's tests that are no conformance tests and match
 // the labels.
-func listBeyond(ctx context.Context, suite, labels string) ([]test, error) {
+func (c choice) listBeyond(ctx context.Context, suite string) ([]test, error) {
 	dir, err := os.MkdirTemp("", "skein-e2e-")
 	if err != nil {
 		return nil, fmt.Errorf("list tests: %w", err)
 	}
 	defer os.RemoveAll(dir)
 	report := filepath.Join(dir, "report.json")
-	cmd := exec.CommandContext(ctx, suite, "--ginkgo.dry-run", "--ginkgo.label-filter=!Conformance && ("+labels+")",
-		"--ginkgo.json-report="+report, "--provider=skeleton")
+	cmd := exec.CommandContext(ctx, suite, append(c.suiteFlags(), "--ginkgo.dry-run", "--ginkgo.json-report="+report,
+		"--ginkgo.label-filter=!Conformance && ("+cmp.Or(c.labels, ordinary)+")")...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("list tests: %w: %s", err, lastLines(out))
 	}

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"syscall"
@@ -32,6 +33,7 @@ type config struct {
 	keep       bool
 	spread     bool
 	killLeader time.Duration // between kills of the store's leader; zero: none
+	apply      []string      // directories with a kustomization
 	document   string
 	commit     string
 }
@@ -58,6 +60,11 @@ func parseFlags() config {
 	flag.StringVar(&c.choice.list, "list", "", "file of the names of the tests to run, one a line")
 	flag.BoolVar(&c.choice.beyond, "beyond", false, "run, in place of the conformance tests, the others of the suite")
 	flag.StringVar(&c.choice.labels, "labels", "", "with -beyond: label filter of ginkgo's (default: all but alpha features, clouds and Windows)")
+	flag.StringVar(&c.choice.driver, "storage-driver", "", "with -beyond: absolute path of a file that describes a CSI driver to test")
+	flag.Func("apply", "directory with a kustomization that is applied first; may be repeated", func(dir string) error {
+		c.apply = append(c.apply, dir)
+		return nil
+	})
 	flag.IntVar(&c.procs, "procs", 1, "how many tests run at a time, apart from serial ones")
 	flag.DurationVar(&c.timeout, "timeout", 2*time.Hour, "for all tests of one SIG")
 	flag.StringVar(&c.kubeconfig, "kubeconfig", "", "administrator's kubeconfig of a mesh that exists, instead of a lab")
@@ -103,6 +110,9 @@ func run(ctx context.Context, c config) error {
 	} else if c.killLeader > 0 {
 		return errors.New("kill the leader: only a lab of our own: not with -kubeconfig")
 	}
+	if err := c.applyManifests(ctx); err != nil {
+		return err
+	}
 	if c.spread {
 		b, err := newBalancer(ctx, c.kubeconfig)
 		if err != nil {
@@ -128,6 +138,17 @@ func run(ctx context.Context, c config) error {
 	}
 	if left := sum.total.total - sum.total.passed; left > 0 && (!c.choice.beyond || sum.total.countFailed() > 0) {
 		return errors.New("not all tests passed")
+	}
+	return nil
+}
+
+// applyManifests installs what the tests expect to find in the cluster.
+func (c config) applyManifests(ctx context.Context) error {
+	for _, dir := range c.apply {
+		cmd := exec.CommandContext(ctx, filepath.Join(c.programs, "kubectl"), "--kubeconfig", c.kubeconfig, "apply", "-k", dir)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("apply %s: %w: %s", dir, err, lastLines(out))
+		}
 	}
 	return nil
 }

@@ -21,6 +21,11 @@ const hosts = `server = "http://` + mirrorAddr + `"
   capabilities = ["pull", "resolve"]
 `
 
+// asInit is a script that runs its arguments, and shows that process as /proc/1 in the peer's own
+// mounts. Tests enter a node by the namespaces of process 1, and must arrive in the peer, not on
+// the machine of the lab. Pods in user namespaces need a /proc without such a cover: it is at $0.
+const asInit = `mkdir -p "$0"; mountpoint -q "$0" || mount -t proc proc "$0"; mount --bind "/proc/$$" /proc/1; exec "$@"`
+
 // mirrors are registries within the peers that hold the suite's images. One
 // that ended with its peer is to be started again.
 type mirrors struct {
@@ -41,8 +46,8 @@ func (m *mirrors) startMirror(ctx context.Context, p peer) error {
 	if err := os.WriteFile(filepath.Join(dir, "hosts.toml"), []byte(hosts), 0o644); err != nil {
 		return fmt.Errorf("configure mirror: %w", err)
 	}
-	cmd := exec.CommandContext(ctx, m.skein, "lab", "exec", "--lab-dir", m.dir, p.Name, "--",
-		m.program, "-images", filepath.Join(m.images, "images.tar"), "-blobs", filepath.Join(m.dir, "mirror"), "-listen", mirrorAddr)
+	cmd := exec.CommandContext(ctx, m.skein, "lab", "exec", "--lab-dir", m.dir, p.Name, "--", "sh", "-ec", asInit, filepath.Join(p.Dir, "proc"),
+		m.program, "-images", m.images, "-blobs", filepath.Join(m.dir, "mirror"), "-listen", mirrorAddr)
 	cmd.Stderr = m.out
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()

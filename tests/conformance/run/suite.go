@@ -119,9 +119,9 @@ func (s suite) runBatch(ctx context.Context, b batch) ([]types.SpecReport, error
 	args = append(args, "--output-dir", dir, "--json-report", b.name+".json", "--junit-report", b.name+".xml",
 		filepath.Join(s.programs, "e2e.test"), "--",
 		"--kubeconfig", s.kubeconfig, "--kubectl-path", filepath.Join(s.programs, "kubectl"),
-		"--provider", "skeleton", "--report-dir", filepath.Join(dir, "upstream"), "--node-schedulable-timeout", "2m",
+		"--report-dir", filepath.Join(dir, "upstream"), "--node-schedulable-timeout", "2m",
 		"--num-nodes", "3") // many tests leave themselves out where they do not know of two
-	cmd := exec.CommandContext(ctx, filepath.Join(s.programs, "ginkgo"), args...)
+	cmd := exec.CommandContext(ctx, filepath.Join(s.programs, "ginkgo"), append(args, s.choice.suiteFlags()...)...)
 	cmd.Stdout, cmd.Stderr = log, log
 	// Interrupted, ginkgo still lets tests clean up and writes its reports.
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }

@@ -1,0 +1,45 @@
+package ingressclass
+
+import corev1 "k8s.io/api/core/v1"
+
+// The ports of machines on which Ingresses are served.
+const (
+	HTTPPort  = 80
+	HTTPSPort = 443
+)
+
+// TakesPorts reports whether an object may have these ports on machines: a Service of type
+// LoadBalancer, or a pod on a machine's own network.
+func TakesPorts(obj any) bool {
+	switch o := obj.(type) {
+	case *corev1.Service:
+		return o.Spec.Type == corev1.ServiceTypeLoadBalancer && len(o.Status.LoadBalancer.Ingress) > 0 && len(ListPorts(o)) > 0
+	case *corev1.Pod:
+		return o.Spec.NodeName != "" && o.Status.Phase != corev1.PodSucceeded && o.Status.Phase != corev1.PodFailed && len(ListPorts(o)) > 0
+	}
+	return false
+}
+
+// ListPorts returns which of these ports a Service, or a pod on a machine's own network, names.
+func ListPorts(obj any) (out []int32) {
+	add := func(port int32, protocol corev1.Protocol) {
+		if (port == HTTPPort || port == HTTPSPort) && protocol == corev1.ProtocolTCP {
+			out = append(out, port)
+		}
+	}
+	switch o := obj.(type) {
+	case *corev1.Service:
+		for _, p := range o.Spec.Ports {
+			add(p.Port, p.Protocol)
+		}
+	case *corev1.Pod:
+		for _, c := range o.Spec.Containers {
+			for _, p := range c.Ports {
+				if o.Spec.HostNetwork {
+					add(p.ContainerPort, p.Protocol)
+				}
+			}
+		}
+	}
+	return out
+}

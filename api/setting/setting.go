@@ -1,0 +1,106 @@
+// Package setting defines the settings of the whole mesh that may change while it runs,
+// and the messages of the API path /mesh/v1/settings.
+//
+// Its invariant: the JSON form is a promise to programs, and so are the names.
+package setting
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"skein.dev/skein/api/store"
+)
+
+// Path answers GET with a List, and at PUT with the query name=NAME&value=VALUE changes
+// one setting.
+const Path = "/mesh/v1/settings"
+
+// Voters is how many peers vote in the store: 1, 3 or 5, or BySize.
+const Voters = "voters"
+
+// BySize has as many peers vote as the mesh can use, at most five.
+const BySize = "auto"
+
+// ErrUnknown refuses a name that no setting has.
+var ErrUnknown = errors.New("there is no such setting")
+
+// List are all settings, sorted by name.
+type List struct {
+	Settings []Setting `json:"settings"`
+}
+
+// Setting is one of them as it is in force.
+type Setting struct {
+	Name    string `json:"name"`
+	Value   string `json:"value"`
+	Default string `json:"default"`
+	// Meaning says what the setting decides, and which values it takes.
+	Meaning string `json:"meaning"`
+}
+
+// definition declares a setting.
+type definition struct {
+	Setting
+
+	check func(value string) error
+}
+
+func listDefinitions() []definition {
+	return []definition{{
+		Setting{Name: Voters, Default: BySize, Meaning: "how many peers vote in the store: 1, 3, 5, or auto, by the size of the mesh"},
+		oneOf(BySize, "1", "3", "5"),
+	}}
+}
+
+func oneOf(values ...string) func(string) error {
+	return func(value string) error {
+		if !slices.Contains(values, value) {
+			return fmt.Errorf("want %s", strings.Join(values, ", "))
+		}
+		return nil
+	}
+}
+
+// Key returns the key of the store that holds a setting's value.
+func Key(name string) string { return "/skein/settings/" + name }
+
+// Check refuses a value that the setting cannot have.
+func Check(name, value string) error {
+	for _, d := range listDefinitions() {
+		if d.Name != name {
+			continue
+		}
+		if err := d.check(value); err != nil {
+			return fmt.Errorf("setting %s %q: %w", name, value, err)
+		}
+		return nil
+	}
+	return fmt.Errorf("setting %s: %w", name, ErrUnknown)
+}
+
+// Read returns all settings as they are in v.
+func Read(v store.View) List {
+	list := List{Settings: []Setting{}}
+	for _, d := range listDefinitions() {
+		d.Value = Find(v, d.Name)
+		list.Settings = append(list.Settings, d.Setting)
+	}
+	return list
+}
+
+// Find returns the value of a setting in v, its default if it was never changed. A value
+// that this program does not know, as a newer one may have written it, counts as that too.
+func Find(v store.View, name string) string {
+	for _, d := range listDefinitions() {
+		if d.Name != name {
+			continue
+		}
+		if kv := v.Get(Key(name)); kv != nil && d.check(string(kv.Value)) == nil {
+			return string(kv.Value)
+		}
+		return d.Default
+	}
+	return ""
+}

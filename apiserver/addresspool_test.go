@@ -1,0 +1,49 @@
+package apiserver_test
+
+import (
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"skein.dev/skein/apiserver/servertest"
+)
+
+func TestAPoolHasNoAddressOfSomebodyElse(t *testing.T) {
+	f := servertest.Start(t)
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}
+	node, err := f.Admin.CoreV1().Nodes().Create(t.Context(), node, metav1.CreateOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	node.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "192.0.2.11"}}
+	if _, err := f.Admin.CoreV1().Nodes().UpdateStatus(t.Context(), node, metav1.UpdateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	create := func(name, addresses string) error {
+		return f.Admin.Discovery().RESTClient().Post().AbsPath("/apis/mesh.skein.dev/v1alpha1/addresspools").SetHeader("Content-Type", "application/json").
+			Body([]byte(`{"apiVersion":"mesh.skein.dev/v1alpha1","kind":"AddressPool","metadata":{"name":"` + name + `"},"spec":{"addresses":["` + addresses + `"]}}`)).
+			Do(t.Context()).Error()
+	}
+	servertest.Eventually(t, "the cluster's range of addresses", func() bool {
+		_, err := f.Admin.NetworkingV1().ServiceCIDRs().Get(t.Context(), "kubernetes", metav1.GetOptions{})
+		return err == nil
+	})
+	if err := create("first", "192.0.2.64/28"); err != nil {
+		t.Fatal(err)
+	}
+	for addresses, want := range map[string]string{
+		"10.96.0.128/25":                  "overlaps 10.96.0.0/24, a range of cluster addresses",
+		"192.0.2.0/28":                    "overlaps 192.0.2.11, the address of machine n1",
+		"192.0.2.79-192.0.2.99":           "overlaps 192.0.2.64/28 of the pool first",
+		"127.0.0.1":                       "must be unicast addresses that other machines can reach",
+		"192.0.2.1/28":                    "must be 192.0.2.0/28, without bits after the prefix",
+		`web","192.0.2.100","192.0.2.100`: "overlaps 192.0.2.100",
+	} {
+		if err := create("second", addresses); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.addresses[0]") || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want it refused: %s", addresses, err, want)
+		}
+	}
+}

@@ -1,0 +1,94 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"skein.dev/skein/daemon"
+)
+
+func newSnapshotDiff(c Config) *cobra.Command {
+	var key snapshotKey
+	var out output
+	var which daemon.Selection
+	cmd := &cobra.Command{
+		Use:   "diff BACKUP [BACKUP]",
+		Short: "Show which objects were created, changed and deleted since a backup",
+		Long: "diff compares a backup with the cluster as it is now, or with a later backup. It leaves out events, leases, what the API server " +
+			"sets by itself and the status. The values of Secrets are never shown. `skein diff` is kubectl's, and compares with files.",
+		Args: cobra.RangeArgs(1, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := out.checkFormat(); err != nil {
+				return err
+			}
+			which.Namespace = *c.target.flags.Namespace
+			before, err := c.openState(cmd.Context(), args[0], &key)
+			if err != nil {
+				return err
+			}
+			later := c.fetchState
+			if len(args) == 2 {
+				later = func(ctx context.Context) (*daemon.BackupState, error) { return c.openState(ctx, args[1], &key) }
+			}
+			after, err := later(cmd.Context())
+			if err != nil {
+				return err
+			}
+			changes, err := before.CompareTo(cmd.Context(), after, which)
+			if err != nil {
+				return err
+			}
+			return out.writeResult(c.Streams.Out, changes, func(w io.Writer) { printDifferences(w, changes) })
+		},
+	}
+	cmd.Flags().StringSliceVar(&which.Kinds, "kind", nil, "compare only these kinds, such as deploy,secret")
+	cmd.Flags().BoolVar(&which.AllFields, "all-fields", false, "show changes of the status, too, and of what the API server sets by itself")
+	key.addReadFlags(cmd.Flags())
+	out.addFlag(cmd.Flags())
+	return cmd
+}
+
+// openState reads the objects in a backup.
+func (c Config) openState(ctx context.Context, path string, key *snapshotKey) (*daemon.BackupState, error) {
+	b, state, err := c.openBackup(ctx, path, key)
+	if err != nil {
+		return nil, err
+	}
+	return b.ReadState(ctx, state)
+}
+
+// fetchState reads the objects of the cluster as it is now.
+func (c Config) fetchState(ctx context.Context) (*daemon.BackupState, error) {
+	cfg, err := c.clientConfig()
+	if err != nil {
+		return nil, err
+	}
+	r, w := io.Pipe()
+	defer r.Close() // ends the goroutine
+	go func() { _ = w.CloseWithError(daemon.FetchBackup(ctx, cfg, w)) }()
+	b, state, err := daemon.ReadBackup(r)
+	if err != nil {
+		return nil, err
+	}
+	return b.ReadState(ctx, state)
+}
+
+func printDifferences(w io.Writer, all []daemon.Difference) {
+	for _, d := range all {
+		in := ""
+		if d.Namespace != "" {
+			in = " in " + d.Namespace
+		}
+		_, _ = fmt.Fprintf(w, "%s %s/%s%s\n", d.Change, d.Resource, d.Name, in)
+		for _, f := range d.Fields {
+			_, _ = fmt.Fprintf(w, "    %s\n", strings.ReplaceAll(f.String(), "\n", "\n    "))
+		}
+		if d.Unreadable != "" {
+			_, _ = fmt.Fprintf(w, "    %s\n", d.Unreadable)
+		}
+	}
+}

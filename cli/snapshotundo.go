@@ -1,0 +1,305 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/discovery"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/backup/undo"
+	"skein.dev/skein/daemon"
+)
+
+// undoFlags holds the flags of `skein snapshot undo`.
+type undoFlags struct {
+	key         snapshotKey
+	out         output
+	to, from    string
+	yes, dryRun bool
+}
+
+func newSnapshotUndo(c Config) *cobra.Command {
+	var f undoFlags
+	cmd := &cobra.Command{
+		Use:   "undo KIND/NAME",
+		Short: "Bring one object back as it was, or a namespace with all that was in it",
+		Long: "undo brings an object back as it was, through the API and with your rights: --to takes what it was some minutes ago from the " +
+			"mesh itself, which knows the last five minutes; --from takes it out of a backup. It says what it will do, and asks. Of a " +
+			"namespace it brings back everything that is gone or was changed, and leaves alone what was created since. What others make, as " +
+			"a Deployment its pods, they make anew.",
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := f.out.checkFormat(); err != nil {
+				return err
+			}
+			if (f.to == "") == (f.from == "") {
+				return hint.Add(errors.New("want --to TIME or --from BACKUP"), "the mesh itself knows the last five minutes: --to 3m")
+			}
+			return c.undoChanges(cmd.Context(), &f, args[0])
+		},
+	}
+	fs := cmd.Flags()
+	fs.StringVar(&f.to, "to", "", "as it was so long ago, such as 3m, or at a time, such as 2026-02-03T04:05:06Z")
+	fs.StringVar(&f.from, "from", "", "as it is in this backup")
+	fs.BoolVarP(&f.yes, "yes", "y", false, "do not ask")
+	fs.BoolVar(&f.dryRun, "dry-run", false, "only ask the API server whether it would take it")
+	f.key.addReadFlags(fs)
+	f.out.addFlag(fs)
+	return cmd
+}
+
+// undoTarget is the object that the user has named.
+type undoTarget struct {
+	*undo.Undoer
+
+	kind            schema.GroupVersionKind
+	resource        schema.GroupResource
+	namespace, name string // of a namespace only the name
+	whole           bool   // it is a namespace, with all that is in it
+}
+
+func (c Config) undoChanges(ctx context.Context, f *undoFlags, argument string) error {
+	t, err := c.findUndoTarget(argument)
+	if err != nil {
+		return err
+	}
+	var old []*unstructured.Unstructured
+	if f.from != "" {
+		old, err = c.readFromBackup(ctx, f, t)
+	} else {
+		old, err = c.readFromHistory(ctx, f.to, t)
+	}
+	if err != nil {
+		return err
+	}
+	steps, err := t.Plan(ctx, old, t.whole)
+	if err != nil {
+		return err
+	}
+	todo := countSteps(steps)
+	if f.out.format == "" {
+		printSteps(c.Streams.Out, steps)
+	}
+	if todo > 0 && !f.yes && !f.dryRun {
+		if err := c.confirmChange(fmt.Sprintf("Do this to %d objects?", todo)); err != nil {
+			return err
+		}
+	}
+	failed := c.carryOut(ctx, t.Undoer, steps, f)
+	if f.out.format != "" {
+		if err := f.out.writeResult(c.Streams.Out, steps, nil); err != nil {
+			return err
+		}
+	}
+	if failed > 0 {
+		return fmt.Errorf("%d of %d objects are not as they were", failed, todo)
+	}
+	return nil
+}
+
+// findUndoTarget reads KIND/NAME.
+func (c Config) findUndoTarget(argument string) (*undoTarget, error) {
+	word, name, ok := strings.Cut(argument, "/")
+	if !ok || word == "" || name == "" {
+		return nil, fmt.Errorf("%q: want KIND/NAME, such as deployment/web or namespace/shop", argument)
+	}
+	cfg, err := c.clientConfig()
+	if err != nil {
+		return nil, err
+	}
+	cfg = rest.CopyConfig(cfg)
+	cfg.QPS, cfg.WarningHandler = -1, rest.NoWarnings{} // it asks for all kinds, deprecated ones too
+	client, err := dynamic.NewForConfig(cfg)
+	if err != nil {
+		return nil, fmt.Errorf("make client: %w", err)
+	}
+	mapper, err := c.target.flags.ToRESTMapper()
+	if err != nil {
+		return nil, fmt.Errorf("ask for the kinds of the cluster: %w", err)
+	}
+	t := &undoTarget{Undoer: &undo.Undoer{Client: client, Mapper: mapper}, name: name}
+	kind, group, _ := strings.Cut(word, ".")
+	r, err := mapper.ResourceFor(schema.GroupVersionResource{Group: group, Resource: kind})
+	if err != nil {
+		return nil, hint.Add(fmt.Errorf("%s: %w", argument, err), "`skein api-resources` lists the kinds; that of a custom resource needs its definition: undo crd/NAME")
+	}
+	if t.kind, err = mapper.KindFor(r); err != nil {
+		return nil, fmt.Errorf("%s: %w", argument, err)
+	}
+	m, err := mapper.RESTMapping(t.kind.GroupKind(), t.kind.Version)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", argument, err)
+	}
+	t.resource = r.GroupResource()
+	t.whole = t.resource == schema.GroupResource{Resource: "namespaces"}
+	if m.Scope.Name() == meta.RESTScopeNameNamespace {
+		if t.namespace, _, err = c.target.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+			return nil, fmt.Errorf("kubeconfig: %w", err)
+		}
+	}
+	return t, nil
+}
+
+// readFromBackup returns the object, or the namespace and all in it, as they are in a backup.
+func (c Config) readFromBackup(ctx context.Context, f *undoFlags, t *undoTarget) ([]*unstructured.Unstructured, error) {
+	state, err := c.openState(ctx, f.from, &f.key)
+	if err != nil {
+		return nil, err
+	}
+	one, err := state.Find(ctx, t.resource, t.namespace, t.name)
+	if err != nil || !t.whole {
+		return []*unstructured.Unstructured{one}, err
+	}
+	all, err := state.FindAll(ctx, t.name)
+	return append(all, one), err
+}
+
+// readFromHistory returns the same as the mesh still knows them.
+func (c Config) readFromHistory(ctx context.Context, when string, t *undoTarget) ([]*unstructured.Unstructured, error) {
+	query := map[string]string{"at": when}
+	if _, err := time.ParseDuration(when); err == nil { // by the mesh's clock, not by this machine's
+		query = map[string]string{"ago": when}
+	}
+	var then daemon.PastRevision
+	err := c.askMesh(ctx, meshRequest{
+		verb: "GET", path: daemon.PastRevisionPath, query: query,
+		what: "--to " + when, hint: "it knows at most the last five minutes: try a shorter time, such as --to 1m; what is older is in a backup: --from BACKUP --key-file KEY",
+	}, &then)
+	if err != nil {
+		return nil, err
+	}
+	one, err := t.Find(ctx, t.kind, t.namespace, t.name, then.ResourceVersion)
+	if err != nil || !t.whole {
+		return []*unstructured.Unstructured{one}, err
+	}
+	resources, err := c.listNamespacedResources()
+	if err != nil {
+		return nil, err
+	}
+	all, forbidden, err := t.FindAll(ctx, resources, t.name, then.ResourceVersion)
+	if len(forbidden) > 0 {
+		_, _ = fmt.Fprintf(c.Streams.ErrOut, "left out, because you may not list them: %s\n", strings.Join(forbidden, ", "))
+	}
+	return append(all, one), err
+}
+
+// listNamespacedResources returns what can be in a namespace, and be created by a user.
+func (c Config) listNamespacedResources() ([]schema.GroupVersionResource, error) {
+	client, err := c.target.flags.ToDiscoveryClient()
+	if err != nil {
+		return nil, fmt.Errorf("ask for the kinds of the cluster: %w", err)
+	}
+	groups, err := client.ServerPreferredResources()
+	if err != nil && !discovery.IsGroupDiscoveryFailedError(err) { // an API server of others is away
+		return nil, fmt.Errorf("ask for the kinds of the cluster: %w", err)
+	}
+	var out []schema.GroupVersionResource
+	for _, g := range groups {
+		gv, err := schema.ParseGroupVersion(g.GroupVersion)
+		if err != nil {
+			return nil, fmt.Errorf("ask for the kinds of the cluster: %w", err)
+		}
+		for _, r := range g.APIResources {
+			if r.Namespaced && r.Name != "events" && slices.Contains(r.Verbs, "list") && slices.Contains(r.Verbs, "create") {
+				out = append(out, gv.WithResource(r.Name))
+			}
+		}
+	}
+	return out, nil
+}
+
+// confirmChange asks a question on the standard error, and fails unless the answer is yes.
+func (c Config) confirmChange(question string) error {
+	_, _ = fmt.Fprint(c.Streams.ErrOut, question+" [y/N] ")
+	answer, err := bufio.NewReader(c.Streams.In).ReadString('\n')
+	if err != nil && !errors.Is(err, io.EOF) {
+		return fmt.Errorf("read the answer: %w", err)
+	}
+	if a := strings.ToLower(strings.TrimSpace(answer)); a != "y" && a != "yes" {
+		return hint.Add(errors.New("nothing was changed"), "--yes does it without asking")
+	}
+	return nil
+}
+
+func countSteps(steps []*undo.Step) (n int) {
+	for _, s := range steps {
+		if s.Action == undo.Create || s.Action == undo.Change {
+			n++
+		}
+	}
+	return n
+}
+
+// carryOut does the steps and tells of each; it returns how many have failed.
+func (c Config) carryOut(ctx context.Context, u *undo.Undoer, steps []*undo.Step, f *undoFlags) (failed int) {
+	missing := map[string]bool{} // namespaces that a dry run does not make
+	for _, s := range steps {
+		if s.Kind == "Namespace" && s.Action == undo.Create && f.dryRun {
+			missing[s.Name] = true
+		}
+		if s.Action != undo.Create && s.Action != undo.Change || missing[s.Namespace] {
+			continue
+		}
+		told := len(s.Notes)
+		err := u.Do(ctx, s, f.dryRun)
+		if err != nil {
+			s.Error = err.Error()
+			failed++
+			c.printError(err)
+			continue
+		}
+		done := map[undo.Action]string{undo.Create: "created", undo.Change: "changed back", undo.Nothing: "is as it was"}[s.Action]
+		if f.dryRun {
+			done = "would be " + done
+		}
+		_, _ = fmt.Fprintf(c.Streams.ErrOut, "%s %s\n", s, done)
+		for _, note := range s.Notes[min(told, len(s.Notes)):] {
+			_, _ = fmt.Fprintf(c.Streams.ErrOut, "    %s\n", note)
+		}
+	}
+	return failed
+}
+
+// printSteps says what will be done. What is left out is counted by its reason.
+func printSteps(w io.Writer, steps []*undo.Step) {
+	skipped := map[string]int{}
+	asBefore := 0
+	for _, s := range steps {
+		switch s.Action {
+		case undo.Skip:
+			skipped[s.Notes[0]]++
+			continue
+		case undo.Nothing:
+			asBefore++
+			continue
+		case undo.Create, undo.Change:
+		}
+		_, _ = fmt.Fprintf(w, "%s %s\n", s.Action, s)
+		for _, f := range s.Fields {
+			_, _ = fmt.Fprintf(w, "    %s\n", strings.ReplaceAll(f.String(), "\n", "\n    "))
+		}
+		for _, note := range s.Notes {
+			_, _ = fmt.Fprintf(w, "    %s\n", note)
+		}
+	}
+	if asBefore > 0 {
+		_, _ = fmt.Fprintf(w, "%d are as they were\n", asBefore)
+	}
+	for _, why := range slices.Sorted(maps.Keys(skipped)) {
+		_, _ = fmt.Fprintf(w, "%d left out: %s\n", skipped[why], why)
+	}
+}

@@ -1,0 +1,152 @@
+package loadbalancer
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	networkinglisters "k8s.io/client-go/listers/networking/v1"
+
+	"skein.dev/skein/api/component"
+	"skein.dev/skein/api/ingressclass"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/controllers/run"
+)
+
+// ingressManager is the name under which the API records the addresses of Ingresses.
+const ingressManager = "ingress-status-controller"
+
+// isFullPeer reports whether the node is a full peer, which serves Ingresses.
+func isFullPeer(n *corev1.Node) bool {
+	_, is := n.Labels[member.ControlPlaneLabel]
+	return is
+}
+
+// ingresses writes into the status of Ingresses where they are served.
+type ingresses struct {
+	kit     component.Kit
+	lister  networkinglisters.IngressLister
+	classes networkinglisters.IngressClassLister
+	nodes   corelisters.NodeLister
+
+	services corelisters.ServiceLister
+	pods     corelisters.PodLister
+}
+
+// NewIngress returns the controller of the addresses of Ingresses that the peers serve.
+func NewIngress(kit component.Kit) (run.Controller, error) {
+	nodes, all, classes := kit.Informers.Core().V1().Nodes(), kit.Informers.Networking().V1().Ingresses(), kit.Informers.Networking().V1().IngressClasses()
+	services, pods := kit.Informers.Core().V1().Services(), kit.Informers.Core().V1().Pods()
+	c := &ingresses{kit: kit, lister: all.Lister(), classes: classes.Lister(), nodes: nodes.Lister(), services: services.Lister(), pods: pods.Lister()}
+	keysOfTaker := func(obj any) []run.Key {
+		if len(ingressclass.ListPorts(obj)) == 0 {
+			return nil
+		}
+		return c.keysOfAll()
+	}
+	return run.Controller{
+		Name: ingressManager,
+		Reads: []run.Source{
+			{Informer: all.Informer()},
+			{Informer: nodes.Informer(), Keys: func(any) []run.Key { return c.keysOfAll() }, Changed: changesAddresses},
+			{Informer: classes.Informer(), Keys: func(any) []run.Key { return c.keysOfAll() }},
+			{Informer: services.Informer(), Keys: keysOfTaker},
+			{Informer: pods.Informer(), Keys: keysOfTaker},
+		},
+		Writes:    []string{"ingresses.networking.k8s.io/status"},
+		Reconcile: c.reconcile,
+	}, nil
+}
+
+func (c *ingresses) keysOfAll() []run.Key {
+	all, err := c.lister.List(labels.Everything())
+	if err != nil {
+		return nil // an informer's lister does not fail
+	}
+	return run.KeysOf(all)
+}
+
+func (c *ingresses) reconcile(ctx context.Context, key run.Key) (time.Duration, error) {
+	i, err := c.lister.Ingresses(key.Namespace).Get(key.Name)
+	if apierrors.IsNotFound(err) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read ingress: %w", err)
+	}
+	var want []networkingv1.IngressLoadBalancerIngress
+	switch ours := ingressclass.IsOurs(i, c.classes); {
+	case i.DeletionTimestamp != nil, !ours && !hasWrittenStatus(i):
+		return 0, nil
+	case ours:
+		nodes, err := c.nodes.List(labels.Everything())
+		if err != nil {
+			return 0, fmt.Errorf("list nodes: %w", err)
+		}
+		services, _ := c.services.List(labels.Everything()) // an informer's lister does not fail
+		pods, _ := c.pods.List(labels.Everything())         // likewise
+		want = listServingAddresses(nodes, services, pods)
+	}
+	if slices.EqualFunc(want, i.Status.LoadBalancer.Ingress, func(a, b networkingv1.IngressLoadBalancerIngress) bool { return a.IP == b.IP }) {
+		return 0, nil
+	}
+	return 0, writeAddresses(i.UID, want, func(patch []byte) error {
+		_, err := c.kit.Client.NetworkingV1().Ingresses(key.Namespace).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: ingressManager}, "status")
+		return err
+	})
+}
+
+// hasWrittenStatus reports whether an Ingress still has the addresses that this controller wrote. Those
+// of another controller may be the same: it, too, may run on the machines' own network.
+func hasWrittenStatus(i *networkingv1.Ingress) bool {
+	return slices.ContainsFunc(i.ManagedFields, func(f metav1.ManagedFieldsEntry) bool {
+		return f.Manager == ingressManager && f.Subresource == "status" && f.FieldsV1 != nil && bytes.Contains(f.FieldsV1.GetRawBytes(), []byte(`"f:ingress"`))
+	})
+}
+
+// listServingAddresses returns the addresses of all machines that serve Ingresses now: not of those
+// where a pod has the ports, nor those at which Services have both.
+func listServingAddresses(nodes []*corev1.Node, services []*corev1.Service, pods []*corev1.Pod) (out []networkingv1.IngressLoadBalancerIngress) {
+	taken := map[string]map[int32]bool{} // by address
+	for _, svc := range services {
+		if !ingressclass.TakesPorts(svc) {
+			continue
+		}
+		for _, at := range svc.Status.LoadBalancer.Ingress {
+			if taken[at.IP] == nil {
+				taken[at.IP] = map[int32]bool{}
+			}
+			for _, port := range ingressclass.ListPorts(svc) {
+				taken[at.IP][port] = true
+			}
+		}
+	}
+	busy := map[string]bool{} // nodes where a pod has the ports
+	for _, p := range pods {
+		if ingressclass.TakesPorts(p) {
+			busy[p.Spec.NodeName] = true
+		}
+	}
+	for _, n := range nodes {
+		if !isFullPeer(n) || !component.TakesClients(n) || busy[n.Name] {
+			continue
+		}
+		for _, family := range []corev1.IPFamily{corev1.IPv4Protocol, corev1.IPv6Protocol} {
+			if ip := findAddress(n, family); ip != "" && len(taken[ip]) < 2 {
+				out = append(out, networkingv1.IngressLoadBalancerIngress{IP: ip})
+			}
+		}
+	}
+	slices.SortFunc(out, func(a, b networkingv1.IngressLoadBalancerIngress) int { return strings.Compare(a.IP, b.IP) })
+	return out
+}

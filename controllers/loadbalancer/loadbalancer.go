@@ -1,0 +1,209 @@
+// Package loadbalancer gives Services of type LoadBalancer addresses of pools, or the machines'
+// own where no pool is for them.
+//
+// Its invariant: it changes no status that another program has written, so whoever installs a
+// load balancer of their own has nothing to switch off here; and no two Services have one address
+// of a pool that do not share it.
+package loadbalancer
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+	corelisters "k8s.io/client-go/listers/core/v1"
+	networkinglisters "k8s.io/client-go/listers/networking/v1"
+	"k8s.io/client-go/tools/cache"
+
+	"skein.dev/skein/api/addresspool"
+	"skein.dev/skein/api/component"
+	"skein.dev/skein/api/ingressclass"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/controllers/run"
+)
+
+const manager = addresspool.Manager
+
+// Controller reconciles Services.
+type Controller struct {
+	kit      component.Kit
+	services corelisters.ServiceLister
+	nodes    corelisters.NodeLister
+	slices   cache.Indexer
+	members  member.View
+	pools    cache.Indexer // of AddressPools; nil: the API has none
+
+	ingresses networkinglisters.IngressLister
+	classes   networkinglisters.IngressClassLister
+
+	assigning sync.Mutex // held from looking for a free address until it is written
+}
+
+// New takes its informers from kit. members knows which addresses workers have, and withPools says
+// whether the API serves AddressPools.
+func New(kit component.Kit, members member.View, withPools bool) (run.Controller, error) {
+	core, endpoints := kit.Informers.Core().V1(), kit.Informers.Discovery().V1().EndpointSlices().Informer()
+	if err := component.IndexSlices(endpoints); err != nil {
+		return run.Controller{}, err
+	}
+	ingresses, classes := kit.Informers.Networking().V1().Ingresses(), kit.Informers.Networking().V1().IngressClasses()
+	c := &Controller{
+		kit: kit, services: core.Services().Lister(), nodes: core.Nodes().Lister(), slices: endpoints.GetIndexer(), members: members,
+		ingresses: ingresses.Lister(), classes: classes.Lister(),
+	}
+	keysOfAll := func(any) []run.Key { return c.keysOfAll() }
+	reads := []run.Source{
+		{Informer: core.Services().Informer(), Keys: c.keysOfService},
+		{Informer: core.Nodes().Informer(), Keys: keysOfAll, Changed: changesAddresses},
+		{Informer: endpoints, Keys: c.keysOfSlice},
+		{Informer: ingresses.Informer(), Keys: keysOfAll, Changed: changesClass},
+		{Informer: classes.Informer(), Keys: keysOfAll},
+	}
+	if withPools {
+		pools := addresspool.Informer(kit.Informers)
+		c.pools = pools.GetIndexer()
+		reads = append(reads, run.Source{Informer: pools, Keys: keysOfAll})
+	}
+	return run.Controller{
+		Name:      manager,
+		Reads:     reads,
+		Feed:      run.EnqueueOnChange(members.Changed, c.keysOfAll),
+		Writes:    []string{"services/status"},
+		Recorder:  kit.Recorder,
+		Reconcile: c.reconcile,
+	}, nil
+}
+
+// keysOfService returns the service, and all that may wait for one of its ports.
+func (c *Controller) keysOfService(obj any) []run.Key {
+	svc, ok := obj.(*corev1.Service)
+	if !ok || svc.Spec.Type != corev1.ServiceTypeLoadBalancer && len(svc.Status.LoadBalancer.Ingress) == 0 {
+		return nil
+	}
+	return append(c.keysOfAll(), run.Key{Namespace: svc.Namespace, Name: svc.Name})
+}
+
+func (c *Controller) keysOfAll() []run.Key { return run.KeysOf(c.listServices()) }
+
+// keysOfSlice returns the service of an endpoint slice if its addresses depend on where its pods
+// run.
+func (c *Controller) keysOfSlice(obj any) []run.Key {
+	for _, svc := range c.listServices() {
+		if svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && component.ServiceKey(obj) == svc.Namespace+"/"+svc.Name {
+			return []run.Key{{Namespace: svc.Namespace, Name: svc.Name}}
+		}
+	}
+	return nil
+}
+
+func (c *Controller) listServices() []*corev1.Service {
+	all, err := c.services.List(labels.Everything())
+	if err != nil {
+		return nil // an informer's lister does not fail
+	}
+	return slices.DeleteFunc(all, func(s *corev1.Service) bool { return s.Spec.Type != corev1.ServiceTypeLoadBalancer })
+}
+
+func changesAddresses(before, after any) bool {
+	a, ok := before.(*corev1.Node)
+	b, same := after.(*corev1.Node)
+	return !ok || !same || component.TakesClients(a) != component.TakesClients(b) || isFullPeer(a) != isFullPeer(b) || !slices.Equal(a.Status.Addresses, b.Status.Addresses)
+}
+
+// changesClass reports whether another controller may serve an Ingress now.
+func changesClass(before, after any) bool {
+	a, ok := before.(*networkingv1.Ingress)
+	b, same := after.(*networkingv1.Ingress)
+	return !ok || !same || (a.DeletionTimestamp == nil) != (b.DeletionTimestamp == nil) || ingressclass.Of(a) != ingressclass.Of(b)
+}
+
+// listIngresses returns those that the peers serve.
+func (c *Controller) listIngresses() []*networkingv1.Ingress {
+	all, err := c.ingresses.List(labels.Everything())
+	if err != nil {
+		return nil // an informer's lister does not fail
+	}
+	return slices.DeleteFunc(all, func(i *networkingv1.Ingress) bool {
+		return i.DeletionTimestamp != nil || !ingressclass.IsOurs(i, c.classes)
+	})
+}
+
+func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration, error) {
+	svc, err := c.services.Services(key.Namespace).Get(key.Name)
+	if apierrors.IsNotFound(err) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read service: %w", err)
+	}
+	if !addresspool.IsOurs(svc) || svc.DeletionTimestamp != nil {
+		return 0, nil
+	}
+	if pools := c.readPools(); svc.Spec.Type == corev1.ServiceTypeLoadBalancer && usesPool(svc, pools) {
+		return 0, c.assignFromPool(ctx, svc, pools)
+	}
+	var want []corev1.LoadBalancerIngress
+	if svc.Spec.Type == corev1.ServiceTypeLoadBalancer {
+		if want, err = c.findAddresses(svc); err != nil {
+			return 0, err
+		}
+	}
+	return 0, c.updateStatus(ctx, svc, want)
+}
+
+// updateStatus has the status of the service show these addresses.
+func (c *Controller) updateStatus(ctx context.Context, svc *corev1.Service, want []corev1.LoadBalancerIngress) error {
+	if slices.EqualFunc(want, svc.Status.LoadBalancer.Ingress, func(a, b corev1.LoadBalancerIngress) bool { return a.IP == b.IP }) {
+		return nil
+	}
+	return writeAddresses(svc.UID, want, func(patch []byte) error {
+		_, err := c.kit.Client.CoreV1().Services(svc.Namespace).Patch(ctx, svc.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: manager}, "status")
+		return err
+	})
+}
+
+// writeAddresses has send write a merge patch with the addresses into the status of the object
+// with that UID. One that was deleted needs none.
+func writeAddresses(uid types.UID, addresses any, send func(patch []byte) error) error {
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": uid}, "status": map[string]any{"loadBalancer": map[string]any{"ingress": addresses}}})
+	if err != nil {
+		return fmt.Errorf("encode addresses: %w", err)
+	}
+	if err := send(patch); err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
+		return fmt.Errorf("write addresses: %w", err)
+	}
+	return nil
+}
+
+// findAddresses returns the service's addresses. Without one it records why.
+func (c *Controller) findAddresses(svc *corev1.Service) ([]corev1.LoadBalancerIngress, error) {
+	nodes, err := c.nodes.List(labels.Everything())
+	if err != nil {
+		return nil, fmt.Errorf("list nodes: %w", err)
+	}
+	endpoints, err := component.Slices(c.slices, svc.Namespace+"/"+svc.Name)
+	if err != nil {
+		return nil, err
+	}
+	pools := c.readPools()
+	rivals := slices.DeleteFunc(c.listServices(), func(s *corev1.Service) bool { return usesPool(s, pools) })
+	want, why := chooseAddresses(svc, cluster{services: rivals, nodes: withProvenAddresses(nodes, c.members.Peers()), slices: endpoints, ingresses: c.listIngresses()})
+	c.reportMissing(svc, why)
+	return want, nil
+}
+
+// reportMissing tells users why a service has no address; why is empty if it has one.
+func (c *Controller) reportMissing(svc *corev1.Service, why string) {
+	if why != "" {
+		c.kit.Recorder.Eventf(svc, nil, corev1.EventTypeWarning, "SyncLoadBalancerFailed", "EnsureLoadBalancer", "The service has no address outside of the cluster: %s", why)
+	}
+}

@@ -1,0 +1,205 @@
+package loadbalancer
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"go4.org/netipx"
+	corev1 "k8s.io/api/core/v1"
+
+	"skein.dev/skein/api/addresspool"
+)
+
+// poolCluster is what the choice of a pool's address depends on.
+type poolCluster struct {
+	pools    []addresspool.Pool
+	holders  map[netip.Addr][]*corev1.Service // by their addresses
+	machines map[netip.Addr]bool              // the machines' own addresses, which no service gets from a pool
+}
+
+func newPoolCluster(pools []addresspool.Pool, services []*corev1.Service, nodes []*corev1.Node) poolCluster {
+	c := poolCluster{pools: pools, holders: map[netip.Addr][]*corev1.Service{}, machines: map[netip.Addr]bool{}}
+	for _, s := range services {
+		for _, a := range addresspool.Addresses(s) {
+			c.holders[a] = append(c.holders[a], s)
+		}
+	}
+	for _, n := range nodes {
+		for _, text := range n.Status.Addresses {
+			if a, err := netip.ParseAddr(text.Address); err == nil {
+				c.machines[a] = true
+			}
+		}
+	}
+	return c
+}
+
+// usesPool reports whether the service gets its addresses from pools and not those of machines:
+// it asks for that, or there are pools for services that do not ask.
+func usesPool(svc *corev1.Service, pools []addresspool.Pool) bool {
+	if svc.Annotations[addresspool.Annotation] != "" || svc.Annotations[addresspool.AddressesAnnotation] != "" {
+		return true
+	}
+	if svc.Spec.LoadBalancerIP != "" { // it may also be a machine's
+		a, err := netip.ParseAddr(svc.Spec.LoadBalancerIP)
+		_, ok := addresspool.Find(pools, a)
+		return err == nil && ok
+	}
+	return slices.ContainsFunc(pools, func(p addresspool.Pool) bool { return p.AssignsItself() && p.Serves(svc.Namespace) })
+}
+
+// readWishes returns the addresses that the service asks for.
+func readWishes(svc *corev1.Service) ([]netip.Addr, error) {
+	text := cmp.Or(svc.Annotations[addresspool.AddressesAnnotation], svc.Spec.LoadBalancerIP)
+	if text == "" {
+		return nil, nil
+	}
+	var out []netip.Addr
+	for one := range strings.SplitSeq(text, ",") {
+		a, err := netip.ParseAddr(strings.TrimSpace(one))
+		if err != nil {
+			return nil, fmt.Errorf("it asks for %q, which is no address", one)
+		}
+		if slices.ContainsFunc(out, func(b netip.Addr) bool { return a.Is4() == b.Is4() }) {
+			return nil, fmt.Errorf("it asks for two addresses of one family: %s", text)
+		}
+		out = append(out, a)
+	}
+	return out, nil
+}
+
+// allocateAddresses returns the service's addresses from pools, one of each of its families. It
+// keeps those that it has while it may. why says why there is none, or not all that it needs.
+func allocateAddresses(svc *corev1.Service, c poolCluster) (out []netip.Addr, why string) {
+	wishes, err := readWishes(svc)
+	if err != nil {
+		return nil, err.Error()
+	}
+	for _, family := range svc.Spec.IPFamilies {
+		is4 := family == corev1.IPv4Protocol
+		wish, _ := findFamily(wishes, is4)
+		if len(wishes) > 0 && !wish.IsValid() {
+			continue // it asks for the other family alone
+		}
+		a, reason := c.chooseAddress(svc, is4, wish)
+		if reason != "" {
+			why = reason
+			continue
+		}
+		out = append(out, a)
+	}
+	strict := svc.Spec.IPFamilyPolicy != nil && *svc.Spec.IPFamilyPolicy == corev1.IPFamilyPolicyRequireDualStack
+	switch {
+	case len(out) == 0 && why == "":
+		return nil, "it asks for addresses of a family that it does not have"
+	case len(out) == 0 || strict && why != "":
+		return nil, why
+	}
+	return out, "" // that a pool has no addresses of the second family is no fault
+}
+
+func findFamily(all []netip.Addr, is4 bool) (netip.Addr, bool) {
+	i := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Is4() == is4 })
+	if i < 0 {
+		return netip.Addr{}, false
+	}
+	return all[i], true
+}
+
+// chooseAddress returns the address of one family: the one asked for, the one that the service
+// has, or the first that is free.
+func (c poolCluster) chooseAddress(svc *corev1.Service, is4 bool, wish netip.Addr) (_ netip.Addr, why string) {
+	pools, why := c.listPools(svc, is4, wish)
+	if why != "" {
+		return netip.Addr{}, why
+	}
+	if wish.IsValid() {
+		if why := c.whyTaken(svc, wish); why != "" {
+			return netip.Addr{}, fmt.Sprintf("%s %s", wish, why)
+		}
+		return wish, ""
+	}
+	if has, ok := findFamily(addresspool.Addresses(svc), is4); ok && c.whyTaken(svc, has) == "" {
+		if _, ok := addresspool.Find(pools, has); ok {
+			return has, ""
+		}
+	}
+	var names []string
+	for _, p := range pools {
+		for _, r := range p.Ranges {
+			if r.From().Is4() != is4 {
+				continue
+			}
+			for a := r.From(); r.Contains(a); a = a.Next() {
+				if !isAwkward(a) && c.whyTaken(svc, a) == "" {
+					return a, ""
+				}
+			}
+		}
+		names = append(names, p.Name)
+	}
+	return netip.Addr{}, "no address is free in " + strings.Join(names, ", ")
+}
+
+// listPools returns the pools that may give the service an address of the family.
+func (c poolCluster) listPools(svc *corev1.Service, is4 bool, wish netip.Addr) (out []addresspool.Pool, why string) {
+	family := corev1.IPv6Protocol
+	if is4 {
+		family = corev1.IPv4Protocol
+	}
+	named := svc.Annotations[addresspool.Annotation]
+	if named != "" && !slices.ContainsFunc(c.pools, func(p addresspool.Pool) bool { return p.Name == named }) {
+		return nil, fmt.Sprintf("there is no address pool %s", named)
+	}
+	for _, p := range c.pools {
+		has := slices.ContainsFunc(p.Ranges, func(r netipx.IPRange) bool { return r.From().Is4() == is4 })
+		if !has || !p.Serves(svc.Namespace) || named != "" && p.Name != named ||
+			wish.IsValid() && !p.Contains(wish) || named == "" && !wish.IsValid() && !p.AssignsItself() {
+			continue
+		}
+		out = append(out, p)
+	}
+	switch {
+	case len(out) > 0:
+		return out, ""
+	case wish.IsValid():
+		return nil, fmt.Sprintf("no address pool for it has %s", wish)
+	}
+	return nil, fmt.Sprintf("no address pool for it has addresses of %s", family)
+}
+
+// whyTaken returns why the service cannot have an address, "" if it can.
+func (c poolCluster) whyTaken(svc *corev1.Service, a netip.Addr) string {
+	if c.machines[a] {
+		return "is a machine's own address"
+	}
+	for _, o := range c.holders[a] {
+		if o.UID == svc.UID || mayShare(svc, o) {
+			continue
+		}
+		// Should two have one after all, as after a recovery, the older one keeps it.
+		if slices.Contains(addresspool.Addresses(svc), a) && compareAge(svc, o) < 0 {
+			continue
+		}
+		return fmt.Sprintf("is taken by %s/%s", o.Namespace, o.Name)
+	}
+	return ""
+}
+
+// mayShare reports whether two services may have one address: both want it, their ports differ,
+// and any peer can answer for both.
+func mayShare(a, b *corev1.Service) bool {
+	key := a.Annotations[addresspool.SharingAnnotation]
+	local := corev1.ServiceExternalTrafficPolicyLocal
+	return key != "" && key == b.Annotations[addresspool.SharingAnnotation] && findSharedPort(a, b) == nil &&
+		a.Spec.ExternalTrafficPolicy != local && b.Spec.ExternalTrafficPolicy != local
+}
+
+// isAwkward reports whether some devices take the address for that of a network or a broadcast.
+// A service gets it only if it asks.
+func isAwkward(a netip.Addr) bool {
+	return a.Is4() && (a.As4()[3] == 0 || a.As4()[3] == 255)
+}

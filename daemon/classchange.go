@@ -1,0 +1,235 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"k8s.io/client-go/kubernetes"
+
+	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/api/component"
+	"skein.dev/skein/api/fencing/rule"
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/guard"
+	"skein.dev/skein/identity"
+	"skein.dev/skein/link"
+	"skein.dev/skein/localdisk"
+)
+
+// ClassChange makes a worker a full peer, or a full peer a worker, while its containers run:
+//
+//	BeginClassChange → the caller stops the daemon → Run → Close → the caller starts it
+//
+// To the mesh the machine is a joiner that shows the key of the peer that has its name. What the
+// mesh replies is made ready beside the present peer and then put in its place. Until then the
+// machine is what it was, whatever fails.
+type ClassChange struct {
+	config  Config // as the peer is now
+	record  *record
+	token   identity.Token
+	key     []byte // of its present certificate
+	say     func(string)
+	helpers *leaving // of a full peer: the others, which have its pods on record
+	release func()
+}
+
+// BeginClassChange finds out whether the peer that c describes can become a worker, or a full
+// peer, with this token. Nothing has been changed when it fails.
+func BeginClassChange(ctx context.Context, c Config, token string, worker bool, say func(string)) (_ *ClassChange, err error) {
+	t, err := identity.ParseToken(token)
+	if err != nil {
+		return nil, err
+	}
+	if err := finishClassChange(c); err != nil {
+		return nil, err
+	}
+	r, err := loadRecord(c.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(CheckMember(c.DataDir, r.Name), judgeClass(r, t, worker)); err != nil {
+		return nil, err
+	}
+	x := &ClassChange{record: r, token: t, say: say}
+	if x.config, err = LoadConfig(c.DataDir); err != nil {
+		return nil, err
+	}
+	if x.config.foundAddresses && len(r.Addresses) > 0 {
+		x.config.Addresses = r.Addresses
+	}
+	if x.release, err = lockLeave(c.StateDir); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, x.Close())
+		}
+	}()
+	if worker {
+		if x.helpers, err = checkDemotion(ctx, x.config); err != nil {
+			return nil, err
+		}
+	}
+	own, err := x.config.keyringDir().Pair(ownUse(r.Worker))
+	if err != nil {
+		return nil, err
+	}
+	x.key = own.Key
+	if err := x.tryFullPeers(func(j *joiner) error { return j.askAdmission(ctx) }); err != nil {
+		return nil, err
+	}
+	return x, makePrivate(x.config.unfinishedPath())
+}
+
+// judgeClass returns why the peer cannot become a worker, or a full peer, with the token.
+func judgeClass(r *record, t identity.Token, worker bool) error {
+	is := map[bool]string{true: "worker", false: "full peer"}
+	switch {
+	case r.Worker == worker:
+		return hint.Add(fmt.Errorf("%s is a %s already", r.Name, is[worker]), "`skein start --detach` starts it if it does not run")
+	case t.Worker && !worker:
+		return hint.Add(errors.New("the token admits workers only"), "`skein token create` makes one for a full peer")
+	case !t.Worker && worker:
+		return hint.Add(errors.New("the token is not a worker's"), "`skein token create --worker` makes one")
+	}
+	return nil
+}
+
+// ownUse returns the use of the certificate by whose key the mesh knows the machine.
+func ownUse(worker bool) identity.Use {
+	if worker {
+		return identity.UseWorker
+	}
+	return identity.UsePeer
+}
+
+// Run has the mesh admit the machine in its new role, and makes the data directory that of the new
+// peer. The daemon must have stopped. If Run fails the peer can be started as what it was.
+func (x *ClassChange) Run(ctx context.Context, now time.Time) error {
+	if x.helpers != nil { // what follows is done again if it starts as a full peer
+		if err := x.helpers.tryHelpers(ctx, func(ctx context.Context) error {
+			client := x.helpers.client
+			return errors.Join(releaseFencedPods(ctx, x.config, client), localdisk.Withdraw(ctx, client, x.config.Name))
+		}); err != nil {
+			return err
+		}
+	}
+	if err := x.tryFullPeers(func(j *joiner) error { return j.join(ctx, now) }); err != nil {
+		if !surelyRefused(err) {
+			err = hint.Append(err, "say it again with the same token")
+		}
+		return err
+	}
+	if x.helpers != nil {
+		x.say("waiting until the others have its vote")
+		if err := x.waitVoteless(ctx); err != nil {
+			return hint.Add(err, "say it again with the same token")
+		}
+	}
+	next := x.config.nextPath()
+	if err := os.Rename(x.config.unfinishedPath(), next); err != nil {
+		return fmt.Errorf("make the new peer ready: %w", err)
+	}
+	if err := atomicfile.SyncDir(x.config.DataDir); err != nil {
+		return fmt.Errorf("make the new peer ready: %w", err)
+	}
+	return placeNextPeer(x.config)
+}
+
+// Close lets others start the peer. It removes what is left of a change that has failed.
+func (x *ClassChange) Close() error {
+	defer x.release()
+	if err := os.RemoveAll(x.config.unfinishedPath()); err != nil {
+		return fmt.Errorf("remove what the peer did not become: %w", err)
+	}
+	return nil
+}
+
+// tryFullPeers asks one full peer after the other, until one has decided.
+func (x *ClassChange) tryFullPeers(ask func(*joiner) error) error {
+	next := x.config
+	next.DataDir = x.config.unfinishedPath()
+	next.Kubeconfig = filepath.Join(next.DataDir, nextKubeconfig)
+	var errs []error
+	for _, p := range x.record.Seeds {
+		at, err := netip.ParseAddrPort(p.Address)
+		if err == nil {
+			err = ask(&joiner{Config: next, token: x.token, at: at, say: x.say, key: x.key})
+		}
+		if err == nil || !isOnePeersFault(err) {
+			return err
+		}
+		errs = append(errs, fmt.Errorf("%s: %w", p.Name, err))
+	}
+	return hint.Add(fmt.Errorf("no full peer lets %s in now: %w", x.record.Name, errors.Join(errs...)), "`skein status` on one of them says what is wrong")
+}
+
+// isOnePeersFault reports whether another full peer may admit the machine: the one that was asked
+// does not answer, has no quorum, or died over its reply.
+func isOnePeersFault(err error) bool {
+	if remote, ok := errors.AsType[*link.RemoteError](err); ok {
+		return remote.Status >= 500
+	}
+	_, unreached := errors.AsType[net.Error](err)
+	return unreached || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+}
+
+const (
+	// votelessWithin bounds the wait for the others to go on without this peer's vote.
+	votelessWithin = 30 * time.Second
+	votelessCheck  = 200 * time.Millisecond
+)
+
+// waitVoteless waits until the store's leader has removed this peer's server. Before that a
+// majority may need its data.
+func (x *ClassChange) waitVoteless(ctx context.Context) error {
+	for end := time.Now().Add(votelessWithin); ; {
+		around, err := LookAround(ctx, x.config)
+		if err != nil {
+			return err
+		}
+		if m := around.There; m != nil && m.Quorum && !slices.Contains(m.Store.Voters, string(x.record.ServerID)) {
+			return nil
+		}
+		if time.Now().After(end) {
+			return fmt.Errorf("the others still count on the vote of %s", x.record.Name)
+		}
+		if err := sleep.For(ctx, votelessCheck); err != nil {
+			return err
+		}
+	}
+}
+
+// releaseFencedPods has the watchdog let go of this machine's pods: nobody renews the lease of a
+// worker's. Their status says before that nothing replaces them.
+func releaseFencedPods(ctx context.Context, c Config, client kubernetes.Interface) error {
+	fenced, err := guard.AskWatchdog(ctx, c.StateDir, guard.WatchdogRequest{})
+	if errors.Is(err, guard.ErrNotRunning) || err == nil && len(fenced.Pods) == 0 {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	pods, err := listPods(ctx, client, c.Name)
+	if err != nil {
+		return err
+	}
+	f := &podFencing{stateDir: c.StateDir, kit: component.Kit{Client: client}}
+	for i := range pods {
+		if _, is := fenced.Pods[string(pods[i].UID)]; is {
+			if err := f.setFate(ctx, &pods[i], rule.Run); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,116 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/raftstore"
+)
+
+// nextKubeconfig is the kubeconfig in the directory of the next peer.
+const nextKubeconfig = "kubeconfig.yaml"
+
+// nextPath returns the directory of the peer that takes the place of the one in the data
+// directory: the next start does what is left of that.
+func (c Config) nextPath() string { return filepath.Join(c.DataDir, "next") }
+
+// unfinishedPath returns where the next peer is until it is complete. Nothing counts there.
+func (c Config) unfinishedPath() string { return c.nextPath() + ".new" }
+
+// finishClassChange puts the next peer in place if a promotion or demotion was cut off over that,
+// and removes one that was never complete.
+func finishClassChange(c Config) error {
+	_, ready := os.Lstat(c.nextPath())
+	_, begun := os.Lstat(c.unfinishedPath())
+	if errors.Is(ready, fs.ErrNotExist) && errors.Is(begun, fs.ErrNotExist) {
+		return nil
+	}
+	release, err := lockLeave(c.StateDir) // else it is being made right now
+	if err != nil {
+		return err
+	}
+	defer release()
+	if err := os.RemoveAll(c.unfinishedPath()); err != nil {
+		return fmt.Errorf("remove what the peer did not become: %w", err)
+	}
+	return placeNextPeer(c)
+}
+
+// placeNextPeer puts the next peer, if there is one, in the place of the present one.
+func placeNextPeer(c Config) error {
+	next, err := loadRecord(c.nextPath())
+	if errors.Is(err, fs.ErrNotExist) { // its record went last: only remains are there
+		next, err = nil, os.RemoveAll(c.nextPath())
+	}
+	if err != nil || next == nil {
+		return err
+	}
+	for _, step := range c.placeSteps(next) {
+		if err := step(); err != nil {
+			return fmt.Errorf("put the new peer in place: %w", err)
+		}
+	}
+	return nil
+}
+
+// placeSteps returns the steps by which the next peer takes the place of the present one. After a
+// cut all are done again, from the first.
+func (c Config) placeSteps(next *record) []func() error {
+	from := c.nextPath()
+	return []func() error{
+		func() error { return c.placeStore(next) },
+		func() error { return placeDir(filepath.Join(from, keysDir), string(c.keyringDir())) },
+		func() error { // that of a full peer is an administrator's
+			raw, err := os.ReadFile(filepath.Join(from, nextKubeconfig))
+			if err != nil {
+				return err
+			}
+			return replaceFile(c.Kubeconfig, raw)
+		},
+		func() error { // from here on the directory is the new peer's
+			if err := os.Rename(filepath.Join(from, recordFile), filepath.Join(c.DataDir, recordFile)); err != nil {
+				return err
+			}
+			return atomicfile.SyncDir(c.DataDir)
+		},
+		func() error { return os.RemoveAll(from) },
+	}
+}
+
+// placeStore makes the data of the next peer's server, or deletes those of a full peer that is to
+// be a worker. Their directory may be a mount, so it is not replaced itself.
+func (c Config) placeStore(next *record) error {
+	dir := filepath.Join(c.DataDir, raftDir)
+	if !next.Worker {
+		return raftstore.Create(dir, next.ServerID)
+	}
+	old, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for _, e := range old {
+		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
+			return err
+		}
+	}
+	_ = os.Remove(dir) // stays if it is a mount
+	return nil
+}
+
+// placeDir replaces the directory to by from, if that has not been done.
+func placeDir(from, to string) error {
+	if _, err := os.Lstat(from); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err := os.RemoveAll(to); err != nil {
+		return err
+	}
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(filepath.Dir(to))
+}

@@ -1,0 +1,315 @@
+package daemon
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	snapshots "github.com/kubernetes-csi/external-snapshotter/client/v8/clientset/versioned"
+	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/apiserver"
+	"skein.dev/skein/dnsaddon"
+	"skein.dev/skein/engine"
+	"skein.dev/skein/ingress"
+	"skein.dev/skein/kubelet"
+	"skein.dev/skein/link"
+	"skein.dev/skein/localdisk"
+	"skein.dev/skein/network"
+	"skein.dev/skein/network/lb"
+	"skein.dev/skein/network/nft"
+	"skein.dev/skein/policy"
+	"skein.dev/skein/proxy"
+	"skein.dev/skein/proxy/render"
+)
+
+// node makes a machine a node of the cluster: container engine, pod network, service
+// proxy, cluster DNS and kubelet. It does not know where the cluster's state is: its
+// components read it through the kits that makeNode is given.
+type node struct {
+	Config
+	recordMu sync.Mutex // held while the record is changed by a daemon that runs
+	record   *record    // identity, cluster-wide settings and last known peers, as on disk
+	version  string
+	log      *slog.Logger
+	troubles *troubles  // parts that keep failing, as conditions of the Node
+	failures *failures  // parts that fail now, for `skein start`
+	sockets  []*os.File // of the cluster DNS, from the guard; may be none
+
+	clients         *link.Clients                   // counts connections over all ports of the API and the node API
+	feed            *network.Feed                   // the peers' addresses and pod ranges, for the pod network
+	client          kubernetes.Interface            // the daemon's own
+	informers       informers.SharedInformerFactory // shared by all components
+	policyInformers informers.SharedInformerFactory // those of the NetworkPolicies, which go by the pods of all nodes; nil: informers
+	view            member.View                     // the health of all peers
+	replicaVerified func() bool                     // what the informers show is known to be current
+	apiReady        func(context.Context) error     // waits until the API knows what its users may do
+	countVoters     func() int                      // how many peers vote in the store; nil: not known here, and no pod is fenced
+	nodeAPI         nodeAPI
+
+	engine   *engine.Engine
+	exchange *engine.Exchange // of images, with other peers; nil: there is none
+	network  *network.Network
+	proxy    *proxy.Proxy
+	policies *policy.Enforcer
+	ingress  *ingress.Server // nil: not on this machine
+	// ingressMetrics are there before it is: the API server shows them.
+	ingressMetrics *ingress.Metrics
+	dns            *dnsaddon.DNS
+	agentDirs      agentDirs
+	volumes        *localdisk.Driver
+	provision      *localdisk.Provisioner
+	kubelet        *kubelet.Kubelet
+	hostPorts      lb.Feed // from kubelet to proxy
+	fencing        *podFencing
+}
+
+// nodeAPI says how the kubelet serves its API. It asks for client certificates and does
+// not require them: bearer tokens are accepted too, as upstream.
+type nodeAPI struct {
+	serving   *tls.Config
+	authorize func(*http.Request) error
+	metrics   []prometheus.Collector // besides the kubelet's and the exchange's
+}
+
+// eventSource returns the source of events that a component of this machine reports.
+func (n *node) eventSource(part string) corev1.EventSource {
+	return corev1.EventSource{Component: part, Host: string(n.record.Name)}
+}
+
+func (n *node) makeEngine() (err error) {
+	n.engine, err = newEngine(n.Config, "", n.log.With("component", "engine"))
+	return err
+}
+
+// makeNode makes all components of the node but the engine, which must be there. Each gets
+// its access to the cluster from kits of its own.
+func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
+	dnsAddrs := n.record.Settings.dnsAddresses()
+	var err error
+	if n.network, err = network.New(network.Config{
+		Peer: n.record.Name, Peers: n.feed, ClusterCIDRs: n.ClusterCIDRs, Local: dnsAddrs, Overlay: network.Overlay(n.Overlay),
+		ReplicaVerified: n.replicaVerified, Log: n.log.With("component", "network"),
+	}); err != nil {
+		return err
+	}
+	kit, err := newKits().makeKit(ctx, n.eventSource("proxy"), "system:kube-proxy")
+	if err != nil {
+		return err
+	}
+	table, err := nft.New(nft.Config{Own: dnsAddrs, Ports: n.reservedAddresses().Ports, Pods: n.ClusterCIDRs})
+	if err != nil {
+		return err
+	}
+	if n.proxy, err = proxy.New(proxy.Config{
+		Kit: kit, Backend: table, View: n.view, Own: dnsAddrs, Reserved: n.reservedAddresses(), Ports: &n.hostPorts, Listeners: n.listForeignListeners,
+	}); err != nil {
+		return err
+	}
+	if err := n.makePolicies(ctx, newKits); err != nil {
+		return err
+	}
+	if kit, err = newKits().makeKit(ctx, n.eventSource("dns"), "system:skein-dns"); err != nil {
+		return err
+	}
+	if n.dns, err = dnsaddon.New(dnsaddon.Config{
+		Kit: kit, Domain: n.ClusterDomain, Addresses: dnsAddrs, View: n.view, Metrics: fmt.Sprintf(":%d", apiserver.DNSMetricsPort),
+		Given: n.sockets, Relieve: n.relieveStandby, Limit: link.NewClients(maxNameClients, maxNameClients).Limit,
+	}); err != nil {
+		return err
+	}
+	n.agentDirs = bindAgentDirs(ctx, n.Config, n.log)
+	if !n.record.Worker { // its provisioner would need rights over the volumes of all
+		if err := n.makeVolumes(ctx, newKits()); err != nil {
+			return err
+		}
+	}
+	return n.makeKubelet(ctx, newKits())
+}
+
+// maxNameClients bounds the TCP connections to the cluster DNS, which any pod may open: the files of
+// this process are for the store and the API, too. One more ends the oldest of the address that has most.
+const maxNameClients = 1024
+
+// makeVolumes makes the storage driver of the machine's own disk.
+func (n *node) makeVolumes(ctx context.Context, kits *kits) error {
+	const user = "system:skein-volumes"
+	kit, err := kits.makeKit(ctx, n.eventSource("volumes"), user)
+	if err != nil {
+		return err
+	}
+	cfg := kits.config(user)
+	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, "" // as custom resources are served
+	all, err := snapshots.NewForConfig(cfg)
+	if err != nil {
+		return fmt.Errorf("make client for snapshots: %w", err)
+	}
+	n.volumes, err = localdisk.New(localdisk.Config{
+		NodeID: string(n.record.Name), Dir: n.volumesPath(), VolumeGroup: n.VolumeGroup, KubeletDir: n.agentDirs.kubelet,
+		KeepFree: n.volumesReserve, Version: n.version, Log: kit.Log,
+	})
+	if err != nil {
+		return err
+	}
+	n.provision, err = localdisk.NewProvisioner(kit, all, n.volumes)
+	return err
+}
+
+// reservedAddresses returns the addresses and ports that Services and host ports cannot have,
+// because peers use them. All peers are assumed to use the same ports.
+func (n *node) reservedAddresses() render.Reserved {
+	return render.Reserved{
+		Ranges: slices.Concat(n.ClusterCIDRs, n.ServiceCIDRs),
+		Ports: []lb.Port{
+			{Protocol: lb.TCP, Number: uint16(n.Port)},
+			{Protocol: lb.UDP, Number: uint16(n.Port)},
+			{Protocol: lb.TCP, Number: uint16(n.GuardPort)},
+			{Protocol: lb.TCP, Number: uint16(n.NodePort)},
+			{Protocol: lb.TCP, Number: proxy.HealthPort},
+			{Protocol: lb.TCP, Number: proxy.MetricsPort},
+			{Protocol: lb.TCP, Number: schedulerPort},
+			{Protocol: lb.TCP, Number: controllersPort},
+			{Protocol: lb.TCP, Number: apiserver.DNSMetricsPort},
+			{Protocol: lb.UDP, Number: network.VXLANPort},
+		},
+		FirstNodePort: apiserver.FirstNodePort, LastNodePort: apiserver.LastNodePort,
+	}
+}
+
+func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
+	kit, err := kits.makeKit(ctx, n.eventSource("kubelet"), "system:node:"+string(n.record.Name))
+	if err != nil {
+		return err
+	}
+	evict, err := n.evictionHard()
+	if err != nil {
+		return err
+	}
+	n.fencing = n.makePodFencing(kit)
+	c := kubelet.Config{
+		AllowStart:   n.fencing.AllowStart,
+		EvictionHard: evict, ImageHigh: n.ImageHigh, PodMaxPIDs: n.PodMaxPIDs, SeccompDefault: n.SeccompDefault,
+		Kit: kit, NodeIPs: n.Addresses, CRIEndpoint: n.engine.Endpoint(),
+		RootDir: n.agentDirs.kubelet, LogDir: n.agentDirs.logs, LogLinksDir: n.agentDirs.links,
+		CgroupRoot: n.CgroupParent, ClusterDNS: n.record.Settings.dnsAddresses(), ClusterDomain: n.ClusterDomain,
+		PodCIDRs: n.record.PodCIDRs, Listen: net.JoinHostPort("", strconv.Itoa(n.NodePort)),
+		TLS: n.nodeAPI.serving, ImportImages: n.engine.Import,
+		Authorize: n.nodeAPI.authorize, Limit: n.clients.Limit, Version: n.version, HostPorts: &n.hostPorts, Isolate: n.policies.Isolate, Labels: n.topologyLabels(),
+		RuntimeHangs: n.replaceEngine, Standalone: n.record.Worker, Metrics: n.nodeAPI.metrics,
+	}
+	if n.exchange != nil {
+		c.ImagePeers, c.TakeImage, c.Metrics = imagePeers{n.exchange}, n.exchange.TakeImported, append(c.Metrics, n.exchange.Metrics())
+	}
+	n.kubelet, err = kubelet.New(c)
+	return err
+}
+
+// topologyLabels returns the labels of the peer's Node that say where and what the machine is.
+func (n *node) topologyLabels() map[string]string {
+	labels := map[string]string{}
+	for label, value := range map[string]string{
+		corev1.LabelTopologyZone: n.Zone, corev1.LabelTopologyRegion: n.Region,
+		corev1.LabelInstanceTypeStable: readCloudMachine(cloudDataPath).InstanceType,
+	} {
+		if value != "" {
+			labels[label] = value
+		}
+	}
+	return labels
+}
+
+// nodeParts returns the parts that make the machine a node of the cluster.
+func (n *node) nodeParts() []Part {
+	parts := []Part{
+		{Name: "troubles", Run: n.showTroubles},                // on the Node: parts that fail
+		{Name: "network", Run: n.runNetwork, Restart: true},    // before pods: their addresses and routes
+		{Name: "proxy", Run: n.proxy.Run, Restart: true},       // before pods: they ask services at once
+		{Name: "policies", Run: n.policies.Run, Restart: true}, // before pods: none starts without its rules
+		{Name: "names", Run: n.keepNames, Restart: true},       // for the standby, which answers while the daemon is away
+		{Name: "dns", Run: n.runDNS, Restart: true},            // pods ask it at once, too
+	}
+	if n.volumes != nil {
+		parts = append(parts,
+			Part{Name: "volumes", Run: n.runVolumes, Restart: true},         // before pods: the kubelet registers the driver
+			Part{Name: "provisioner", Run: n.runProvisioner, Restart: true}, // makes volumes for claims
+		)
+	}
+	parts = append(parts,
+		Part{Name: "kubelet", Run: n.runKubelet, Restart: true},  // pods
+		Part{Name: "fencing", Run: n.fencing.Run, Restart: true}, // of those that must not run twice
+	)
+	if n.exchange != nil {
+		parts = append(parts, Part{Name: "images", Run: n.exchange.Run}) // other peers ask for ours
+	}
+	return parts
+}
+
+// runNetwork connects the pod network and tells the container runtime how
+// pods join it.
+func (n *node) runNetwork(ctx context.Context) error {
+	mtu, err := n.network.MTU()
+	if err != nil {
+		return err
+	}
+	other, err := network.WriteCNIConfig(network.CNIConfig{
+		Dir: n.engine.CNIConfDir(), Ranges: n.record.PodCIDRs, DataDir: filepath.Join(n.DataDir, networkDir), MTU: mtu,
+	})
+	if err != nil {
+		return err
+	}
+	if other != "" {
+		n.log.InfoContext(ctx, "another network configuration is used for pods", "file", other)
+		n.network.GiveWay()
+	}
+	return n.network.Run(ctx)
+}
+
+// runProvisioner makes volumes once the API knows what its user may do.
+func (n *node) runProvisioner(ctx context.Context) error {
+	if n.apiReady(ctx) != nil {
+		return nil //nolint:nilerr // ctx has ended
+	}
+	n.retryUntilDone(ctx, "create the storage class of local volumes", n.provision.EnsureClass) // without a quorum it waits
+	return n.provision.Run(ctx)
+}
+
+// engineWithin limits the wait of the kubelet for the engine, which starts with the peer.
+const engineWithin = 30 * time.Second
+
+// runKubelet runs pods once the engine can.
+func (n *node) runKubelet(ctx context.Context) error {
+	return runAfter(ctx, engineWithin, n.engine.Ready, n.kubelet.Run)
+}
+
+// runAfter calls run when ready has returned nil, or has taken too long: then run has to
+// do with what there is. The kubelet says on its Node that it can start no pods.
+func runAfter(ctx context.Context, within time.Duration, ready, run func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var waiting sync.WaitGroup
+	defer waiting.Wait()
+	defer cancel()
+	result := make(chan error, 1)
+	waiting.Go(func() { result <- ready(ctx) })
+	select {
+	case err := <-result:
+		if err != nil {
+			return err
+		}
+	case <-time.After(within):
+	}
+	return run(ctx)
+}

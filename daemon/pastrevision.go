@@ -1,0 +1,47 @@
+package daemon
+
+import (
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strconv"
+	"time"
+
+	"skein.dev/skein/api/store"
+)
+
+// PastRevisionPath answers GET with a [PastRevision], for the query ago=DURATION or at=TIME in
+// RFC 3339. Everybody who is authenticated may ask: resource versions are no secret.
+const PastRevisionPath = "/mesh/v1/past-revision"
+
+// PastRevision is the resource version at which lists show what there was at a past time.
+type PastRevision struct {
+	ResourceVersion string `json:"resourceVersion"`
+}
+
+// pastRevisionServer serves PastRevisionPath.
+type pastRevisionServer struct {
+	revisionBefore func(ago time.Duration) (store.Revision, error)
+}
+
+func (s pastRevisionServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	query := r.URL.Query()
+	ago, err := time.ParseDuration(query.Get("ago"))
+	if at, bad := time.Parse(time.RFC3339, query.Get("at")); bad == nil {
+		ago, err = time.Since(at), nil
+	}
+	if err != nil || ago < 0 {
+		http.Error(w, "want a past time: a duration such as 3m, or a time such as 2026-02-03T04:05:06Z", http.StatusBadRequest)
+		return
+	}
+	revision, err := s.revisionBefore(ago)
+	switch {
+	case errors.Is(err, store.ErrCompacted):
+		http.Error(w, "the mesh does not know what there was then", http.StatusGone)
+	case err != nil:
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	default:
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(PastRevision{strconv.FormatInt(int64(revision), 10)}) // the client has gone
+	}
+}

@@ -1,0 +1,86 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/store"
+)
+
+// upgradeTurnKey is there while a peer tries a program. Two administrators may upgrade the mesh at
+// the same time, each one peer after the other: together they would restart two, and end a quorum.
+const upgradeTurnKey = "/skein/upgrade-turn"
+
+// upgradeTurn is the right of a peer to restart for an upgrade. One has it at a time.
+type upgradeTurn struct {
+	store store.Store
+	self  member.Name
+}
+
+// turnRecord is the value of upgradeTurnKey.
+type turnRecord struct {
+	Peer member.Name `json:"peer"`
+	// Until is when the peer has failed to come back, and others may have their turn.
+	Until time.Time `json:"until"`
+}
+
+// turnGrace is what a peer may need beyond its trial: to end, and to start the program before.
+const turnGrace = 90 * time.Second
+
+// takeTurn gives this peer its turn for a trial that takes no longer than within. It fails while
+// another has it.
+func (t upgradeTurn) takeTurn(ctx context.Context, within time.Duration) error {
+	now, err := t.store.Current(ctx)
+	if err != nil {
+		return fmt.Errorf("look whether another peer is upgraded: %w", err)
+	}
+	unchanged := store.Compare{Key: upgradeTurnKey}
+	if kv := now.Get(upgradeTurnKey); kv != nil {
+		unchanged.ModRevision = kv.ModRevision
+		if other := readTurn(kv); other.Peer != t.self && time.Now().Before(other.Until) {
+			return hint.Add(fmt.Errorf("%s is trying a program just now: somebody else upgrades the mesh, too", other.Peer), "wait until that has ended, and say it again")
+		}
+	}
+	raw, err := json.Marshal(turnRecord{t.self, time.Now().Add(within + turnGrace).UTC()})
+	if err != nil {
+		return fmt.Errorf("encode turn of peer: %w", err)
+	}
+	r, err := t.store.Propose(ctx, store.Txn{Compare: []store.Compare{unchanged}, Ops: []store.Op{{Key: upgradeTurnKey, Value: raw}}})
+	if err != nil {
+		return fmt.Errorf("take turn for an upgrade: %w", err)
+	}
+	if !r.Succeeded {
+		return errors.New("another peer tries a program from this very moment on: somebody else upgrades the mesh, too")
+	}
+	return nil
+}
+
+// giveBack ends this peer's turn, if it has it.
+func (t upgradeTurn) giveBack(ctx context.Context) error {
+	kv := t.store.Local().Get(upgradeTurnKey)
+	if kv == nil || readTurn(kv).Peer != t.self {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, renewWithin)
+	defer cancel()
+	_, err := t.store.Propose(ctx, store.Txn{
+		Compare: []store.Compare{{Key: upgradeTurnKey, ModRevision: kv.ModRevision}},
+		Ops:     []store.Op{{Key: upgradeTurnKey, Delete: true}},
+	})
+	if err != nil {
+		return fmt.Errorf("end turn for an upgrade: %w", err)
+	}
+	return nil
+}
+
+// readTurn returns the zero record for one that cannot be read: it holds up nobody.
+func readTurn(kv *store.KeyValue) turnRecord {
+	var r turnRecord
+	_ = json.Unmarshal(kv.Value, &r)
+	return r
+}

@@ -1,0 +1,97 @@
+package daemon
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/tests/disk"
+)
+
+func makeVolume(t *testing.T, dir, name string) {
+	t.Helper()
+	if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, name, "disk.img"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestVolumesAreWhereTheirDiskCanBeMissed(t *testing.T) {
+	dir := t.TempDir()
+	mounted := filepath.Join(dir, "mounted")
+	disk.Mount(t, mounted)
+	if err := os.Mkdir(filepath.Join(mounted, "skein"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(dir, "file")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for at, want := range map[string]string{
+		"": "", filepath.Join(mounted, "skein"): "", dir: "",
+		mounted: "a disk is mounted there", file: "it is no directory", filepath.Join(dir, "none"): "there is no such directory",
+	} {
+		err := checkVolumesDir(at)
+		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+			t.Errorf("%s: got %v, want %q", at, err, want)
+		}
+	}
+}
+
+func TestVolumesAreNotLeftBehind(t *testing.T) {
+	dir := t.TempDir()
+	before := Config{DataDir: dir}
+	after := Config{DataDir: dir, VolumesDir: filepath.Join(dir, "elsewhere")}
+	if err := os.Mkdir(after.VolumesDir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	makeVolume(t, before.volumesPath(), "pvc-1")
+	if err := after.checkMove(before); err == nil || !strings.Contains(err.Error(), "pods have volumes (1) in "+before.volumesPath()) || len(hint.Of(err)) == 0 {
+		t.Errorf("got %v", err)
+	}
+	if err := os.Rename(filepath.Join(before.volumesPath(), "pvc-1"), filepath.Join(after.VolumesDir, "pvc-1")); err != nil {
+		t.Fatal(err)
+	}
+	if err := after.checkMove(before); err != nil {
+		t.Error(err)
+	}
+	if n := CountVolumes(after); n != 1 {
+		t.Errorf("%d volumes", n)
+	}
+}
+
+func TestAResetDeletesVolumesWhereverTheyAreAndNothingElse(t *testing.T) {
+	c := Config{DataDir: filepath.Join(t.TempDir(), "peer"), VolumesDir: t.TempDir()}
+	for _, name := range []string{"pvc-1", ".snapshots/s", ".new-pvc-2"} {
+		makeVolume(t, c.VolumesDir, name)
+	}
+	if err := os.MkdirAll(filepath.Join(c.VolumesDir, "photographs"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.MkdirAll(c.DataDir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := RemoveData(c, false); err != nil || CountVolumes(c) != 2 { // the volume and the snapshot
+		t.Errorf("a peer that leaves takes its volumes along: %v", err)
+	}
+	if err := RemoveData(c, true); err != nil {
+		t.Error(err)
+	}
+	left, err := os.ReadDir(c.VolumesDir)
+	if err != nil || len(left) != 1 || left[0].Name() != "photographs" {
+		t.Errorf("left are %v, %v", left, err)
+	}
+}
+
+// A machine that joins again deletes its directory of volumes if that has none.
+func TestASnapshotWithoutItsVolumeIsDataToo(t *testing.T) {
+	c := Config{DataDir: t.TempDir()}
+	makeVolume(t, filepath.Join(c.volumesPath(), ".snapshots"), "snapshot-1")
+	if got := CountVolumes(c); got != 1 {
+		t.Errorf("got %d, want 1", got)
+	}
+}

@@ -1,0 +1,259 @@
+package daemon
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/informers"
+	coreinformers "k8s.io/client-go/informers/core/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
+
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/metrics"
+	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/engine"
+	"skein.dev/skein/guard"
+	"skein.dev/skein/identity"
+	"skein.dev/skein/kubelet"
+	"skein.dev/skein/link"
+	"skein.dev/skein/link/presence"
+	"skein.dev/skein/network"
+)
+
+// worker is one running worker: a node whose components read the cluster's state through a
+// full peer, each as an ordinary client of its API.
+//
+//	components ─ https://127.0.0.1:6443 ─ apiForwarder ─ the API of the home
+//	pod network, proxy, DNS ─ fullPeers ─ the home's reports: who is where, and lives
+//
+// It holds one key, its own. What it may do is what its node may, and a little more to read
+// (role system:skein-worker).
+type worker struct {
+	node
+
+	certs      *workerCertificates
+	peers      *fullPeers
+	forwarder  *apiForwarder
+	listener   net.Listener
+	isVerified atomic.Bool // the informers have had all pods of this node that the mesh has
+}
+
+// runWorker runs the worker that r describes until ctx ends.
+func runWorker(ctx context.Context, c Config, r *record, version string, log *slog.Logger) error {
+	certs := &workerCertificates{config: c, log: log.With("component", "certificates"), wanted: make(chan string, 1)}
+	if err := certs.loadKeys(); err != nil {
+		return &configError{err}
+	}
+	r.Settings.overrideFlags(&c)
+	w := &worker{
+		node:  node{Config: c, record: r, version: version, log: log, troubles: newTroubles(), failures: newFailures(c.StateDir)},
+		certs: certs,
+	}
+	if err := w.writeIncarnation(certs.keys().Cluster.Incarnation); err != nil {
+		return err
+	}
+	var err error
+	if w.sockets, err = guard.InheritedSockets(); err != nil {
+		return err
+	}
+	log.InfoContext(ctx, "worker starts", "peer", r.Name, "version", version, "addresses", c.Addresses)
+	if err := w.makeParts(ctx); err != nil {
+		return err
+	}
+	go w.servePulse(ctx)
+	err = RunParts(ctx, log, w.listParts())
+	if errors.Is(err, errRemoved) {
+		return w.endRemovedPeer(ctx)
+	}
+	return err
+}
+
+// makeParts makes all components; none runs yet.
+func (w *worker) makeParts(ctx context.Context) error {
+	var err error
+	if w.listener, err = openForwarder(ctx, w.Port); err != nil {
+		return err
+	}
+	w.clients, w.feed = link.NewClients(0, 0), &network.Feed{}
+	w.peers = newFullPeers(w.record.Seeds)
+	w.forwarder = &apiForwarder{listener: w.listener, home: w.peers.findHome, log: w.log.With("component", "api"), conns: map[net.Conn]member.ServerID{}}
+	w.peers.name, w.peers.hello = w.record.Name, presence.Hello{Boot: rand.Text(), Version: w.version, Authorities: w.certs.keys().HashAuthorities()}
+	w.peers.tls, w.peers.feed, w.peers.save = w.certs.asClient, w.feed, w.saveSeeds
+	w.peers.moved, w.peers.authorities, w.certs.renewed = w.forwarder.closeExcept, w.certs.compareAuthorities, w.peers.sayAuthorities
+	w.peers.log = w.log.With("component", "membership")
+	w.view, w.replicaVerified = w.peers, w.isVerified.Load
+	if w.client, err = kubernetes.NewForConfig(w.clientConfig("system:node:" + string(w.record.Name))); err != nil {
+		return err
+	}
+	w.informers = w.newInformers()
+	if w.policyInformers, err = w.newPolicyInformers(); err != nil {
+		return err
+	}
+	if w.nodeAPI, err = w.newNodeAPI(); err != nil {
+		return err
+	}
+	if err := w.makeEngine(); err != nil {
+		return err
+	}
+	w.exchange, err = engine.NewExchange(engine.ExchangeConfig{
+		Engine: w.engine, Prefix: workerImagesPath, Peers: w.peers.listAnswering, Dial: w.peers.dialByName, Log: w.log.With("component", "images"),
+	})
+	if err != nil {
+		return err
+	}
+	return w.makeNode(ctx, w.newKits)
+}
+
+// listParts returns all components in start order; they stop in reverse.
+func (w *worker) listParts() []Part {
+	parts := []Part{
+		{Name: "api", Run: w.forwarder.Run},              // first: all others ask the API through it
+		{Name: "membership", Run: w.peers.Run},           // which full peer that is; ends the worker when the mesh has removed it
+		{Name: "certificates", Run: w.certs.Run},         // one that has expired opens nothing but its own renewal
+		{Name: "addresses", Run: w.followAddresses},      // ends the worker when the machine has moved
+		{Name: "informers", Run: w.runInformers},         // all components read from them
+		{Name: "verify", Run: w.verifyPods},              // until then no pod is ended that the informers do not show
+		{Name: "guard", Run: w.keepGuard, Restart: true}, // it keeps this daemon, and is kept by it
+	}
+	parts = append(parts, w.nodeParts()...)
+	parts = append(parts,
+		Part{Name: "ease", Run: keepHeapSmall(w.log, func() {}), Restart: true}, // after the start: what that took goes back to the system
+		Part{Name: "goodbye", Run: w.sayGoodbye},                                // while the full peers can still hear it
+	)
+	for i := range parts {
+		parts[i].Report, parts[i].Note = w.troubles.reporterFor(parts[i].Name), w.failures.reporterFor(parts[i].Name)
+	}
+	return parts
+}
+
+// clientConfig returns the configuration of a client of the API. All act as the worker's node,
+// whatever user the component is on a full peer.
+func (w *worker) clientConfig(component string) *rest.Config {
+	keys := w.keyringDir()
+	return &rest.Config{
+		Host: ownAPI(w.Port), UserAgent: "skein/" + component, QPS: -1, WarningHandler: rest.NoWarnings{},
+		// client-go reads the file again when it has changed.
+		TLSClientConfig: rest.TLSClientConfig{
+			CAData: w.certs.keys().Authorities[identity.Serving], CertFile: keys.Path(identity.UseWorker), KeyFile: keys.Path(identity.UseWorker),
+		},
+		ContentConfig: rest.ContentConfig{
+			ContentType: "application/vnd.kubernetes.protobuf", AcceptContentTypes: "application/vnd.kubernetes.protobuf,application/json",
+		},
+	}
+}
+
+// newKits returns the maker of a component's clients.
+func (w *worker) newKits() *kits {
+	return &kits{
+		peer: w.record.Name, config: w.clientConfig,
+		informers: w.informers, replicaVerified: w.replicaVerified, metrics: metrics.New(w.version), log: w.log,
+	}
+}
+
+// newInformers returns the informers of all components. Of pods and config maps they have
+// only what the worker may read: its own pods, and the cluster DNS's configuration.
+func (w *worker) newInformers() informers.SharedInformerFactory {
+	f := kubelet.Informers(w.client, string(w.record.Name))
+	f.InformerFor(&corev1.ConfigMap{}, func(c kubernetes.Interface, resync time.Duration) cache.SharedIndexInformer {
+		return coreinformers.NewFilteredConfigMapInformer(c, dnsConfigNamespace, resync, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc},
+			func(o *metav1.ListOptions) {
+				o.FieldSelector = fields.OneTermEqualSelector(metav1.ObjectNameField, dnsConfigMap).String()
+			})
+	})
+	return f
+}
+
+// newPolicyInformers returns the informers for NetworkPolicies. Of the pods of other nodes a
+// worker sees labels and addresses.
+func (w *worker) newPolicyInformers() (informers.SharedInformerFactory, error) {
+	cfg := w.clientConfig("system:skein-policies")
+	cfg.Host += identity.WorkerPath
+	cfg.ContentConfig = rest.ContentConfig{ContentType: runtime.ContentTypeJSON}
+	reduced, err := kubernetes.NewForConfig(cfg)
+	if err != nil {
+		return nil, fmt.Errorf("make client for the pods of all nodes: %w", err)
+	}
+	f := informers.NewSharedInformerFactory(w.client, 0)
+	f.InformerFor(&corev1.Pod{}, func(_ kubernetes.Interface, resync time.Duration) cache.SharedIndexInformer {
+		return coreinformers.NewPodInformer(reduced, metav1.NamespaceAll, resync, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
+	})
+	return f, nil
+}
+
+func (w *worker) runInformers(ctx context.Context) error {
+	w.informers.StartWithContext(ctx)
+	w.policyInformers.StartWithContext(ctx)
+	<-ctx.Done()
+	w.informers.Shutdown()
+	w.policyInformers.Shutdown()
+	return nil
+}
+
+// verifyPause is between two looks whether the informers have all pods.
+const verifyPause = 500 * time.Millisecond
+
+// verifyPods waits until the informers show each pod that the mesh has bound to this node: the
+// full peer that they read from may have been behind. Until then the kubelet ends no pod
+// that it does not find there.
+func (w *worker) verifyPods(ctx context.Context) error {
+	pods := w.informers.Core().V1().Pods()
+	known, only := pods.Informer().HasSynced, fields.OneTermEqualSelector("spec.nodeName", string(w.record.Name)).String()
+	for !w.isVerified.Load() {
+		if all, err := w.client.CoreV1().Pods("").List(ctx, metav1.ListOptions{FieldSelector: only}); err == nil && known() {
+			have, err := pods.Lister().List(labels.Everything())
+			missing := slices.ContainsFunc(all.Items, func(p corev1.Pod) bool {
+				return !slices.ContainsFunc(have, func(h *corev1.Pod) bool { return h.UID == p.UID })
+			})
+			w.isVerified.Store(err == nil && !missing)
+		}
+		if sleep.For(ctx, verifyPause) != nil {
+			return nil //nolint:nilerr // ctx has ended
+		}
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// saveSeeds keeps where the full peers are for the next start.
+func (w *worker) saveSeeds(full []identity.PeerAddress) error {
+	w.recordMu.Lock()
+	defer w.recordMu.Unlock()
+	if slices.Equal(full, w.record.Seeds) {
+		return nil
+	}
+	now := *w.record
+	now.Seeds = full
+	if err := now.write(w.DataDir); err != nil {
+		return err
+	}
+	w.record.Seeds = full
+	return nil
+}
+
+// sayGoodbye tells the full peers that this daemon stops, when ctx ends.
+func (w *worker) sayGoodbye(ctx context.Context) error {
+	<-ctx.Done()
+	w.peers.sayBye()
+	return nil
+}
+
+// servePulse answers the guard's liveness checks: a daemon in a deadlock does not answer.
+func (w *worker) servePulse(ctx context.Context) {
+	if err := guard.ServePulse(ctx, w.StateDir, func() { w.peers.Peers() }); err != nil {
+		w.log.WarnContext(ctx, "the guard cannot ask whether this daemon lives", "err", err)
+	}
+}

@@ -1,0 +1,126 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/role"
+	"skein.dev/skein/identity"
+)
+
+// checkClass refuses a joiner that asks for more than its token gives, and a worker that
+// does not come from the address it names: its certificate is good for no other.
+func checkClass(req identity.JoinRequest, workerToken bool, from string) error {
+	at, _ := netip.ParseAddr(from)
+	switch worker := identity.IsWorkerRequest(req.Requests); {
+	case workerToken && !worker:
+		return &refusal{code: http.StatusForbidden, message: "the token admits workers only", hint: "`skein token create` makes one for a full peer"}
+	case worker && !workerToken:
+		return &refusal{code: http.StatusForbidden, message: "the token is not a worker's", hint: "`skein token create --worker` makes one"}
+	case worker && req.APIOnly:
+		return &refusal{code: http.StatusBadRequest, message: "a worker runs pods: without an engine it has nothing to do"}
+	case worker && !slices.Contains(req.Addresses, at.Unmap()):
+		return &refusal{
+			code: http.StatusBadRequest, message: fmt.Sprintf("the worker names the address %s and comes from %s", req.Addresses, from),
+			hint: "name that one with --address; a worker cannot be behind NAT",
+		}
+	}
+	return nil
+}
+
+// checkWorkerIdentity lets a worker have only a name and a server id that no other machine has,
+// dead ones included: with the name it could read the Secrets of the pods that are bound there,
+// with the server id pass for the other towards the pod network. By its key a machine is the one
+// that has the name: a full peer that becomes a worker, or a worker to which the reply was lost.
+func (s *joinServer) checkWorkerIdentity(ctx context.Context, req identity.JoinRequest, by identity.Joiner, known []v1alpha1.Peer) error {
+	if err := identity.CheckWorkerName(req.Name); err != nil {
+		return &refusal{code: http.StatusConflict, message: err.Error(), hint: "choose another with --name"}
+	}
+	taken := func() error {
+		return &refusal{
+			code: http.StatusConflict, message: fmt.Sprintf("worker %s: the cluster has a machine of that name or id", req.Name),
+			hint: "choose another with --name; of a machine that is lost `skein remove` on a full peer frees the name",
+		}
+	}
+	isOnRecord := false
+	for _, p := range known {
+		switch own := p.Spec.Fingerprint == by.Fingerprint; {
+		case own && p.Name == string(req.Name):
+			isOnRecord = true
+		case own || p.Name == string(req.Name) || p.Spec.ServerID == string(req.ServerID):
+			return taken()
+		}
+	}
+	if !isOnRecord {
+		_, err := s.client.CoreV1().Nodes().Get(ctx, string(req.Name), metav1.GetOptions{})
+		switch {
+		case err == nil:
+			return taken()
+		case !apierrors.IsNotFound(err):
+			return fmt.Errorf("look for a node of the worker's name: %w", err)
+		}
+	}
+	req.Addresses = sourceOf(by)
+	return s.checkAddresses(req, known)
+}
+
+// sourceOf returns the one address that a worker goes by: the one that it comes from.
+func sourceOf(by identity.Joiner) []netip.Addr {
+	at, _ := netip.ParseAddr(by.From) // the server's own word
+	return []netip.Addr{at.Unmap()}
+}
+
+// admitWorker is the rest of admitJoiner for a worker, which gets certificates and no key.
+func (s *joinServer) admitWorker(ctx context.Context, req identity.JoinRequest, by identity.Joiner, token string, known []v1alpha1.Peer) (*identity.JoinReply, error) {
+	bundle, err := s.signWorker(req.Name, req.ServerID, by.From, req.Requests[identity.UseWorker])
+	if err != nil {
+		return nil, err
+	}
+	req.Addresses, req.Declines = sourceOf(by), role.All()
+	peer, err := s.recordJoiner(ctx, req, by, known)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.tokens.voidAdmissions(ctx, by.Fingerprint); err != nil {
+		return nil, err
+	}
+	bundle.Settings, bundle.Peers = s.settingsFor(peer), listFullPeers(known, peer.Name)
+	s.announceJoin(ctx, peer, token, by)
+	return &identity.JoinReply{Worker: bundle}, nil
+}
+
+// storeWorker writes what the mesh's reply has for a worker to the data directory.
+func (r *record) storeWorker(c Config, b identity.WorkerBundle, keys map[identity.Use][]byte) error {
+	if err := makePrivate(c.DataDir); err != nil {
+		return err
+	}
+	w, err := c.keyringDir().PutWorker(b, keys[identity.UseWorker])
+	if err != nil {
+		return err
+	}
+	if r.Settings, err = decodeSettings(b.Settings); err != nil {
+		return err
+	}
+	if r.PodCIDRs, err = parsePrefixes(b.Settings[podCIDRSetting]); err != nil {
+		return err
+	}
+	r.Worker, r.Seeds = true, b.Peers
+	r.Settings.overrideFlags(&c)
+	if err := writeWorkerKubeconfig(c, w); err != nil {
+		return err
+	}
+	return r.createFiles(c)
+}
+
+// writeWorkerKubeconfig writes a kubeconfig with the worker's own rights, which are a node's.
+// It leads to the machine itself, which passes requests on.
+func writeWorkerKubeconfig(c Config, w *identity.WorkerKeys) error {
+	return writeKubeconfig(c, w.Authorities[identity.Serving], "node", w.Pairs[identity.UseWorker])
+}

@@ -1,0 +1,94 @@
+package ingress
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"skein.dev/skein/api/ingressclass"
+	"skein.dev/skein/ingress/route"
+)
+
+// maxNote bounds the bytes of a list in an event: the API takes 1024 in all.
+const maxNote = 900
+
+// readTable makes the table of all Ingresses, and tells about what has no effect.
+func (s *Server) readTable() *route.Table {
+	all, err := s.ingresses.List(labels.Everything())
+	if err != nil {
+		return route.NewTable(nil) // an informer's lister does not fail
+	}
+	speaks, told := s.speaker.Speaks(), map[string]string{}
+	taken := s.listTakenPorts()
+	var ours []*networkingv1.Ingress
+	for _, i := range all {
+		tellOf := func(speaks bool, reason, about string, list []string) {
+			text, key := strings.Join(list, ", "), i.Namespace+"/"+i.Name+" "+string(i.UID)+" "+about
+			if told[key] = text; speaks && text != "" && s.told[key] != text && s.cfg.Kit.Recorder != nil {
+				s.cfg.Kit.Recorder.Eventf(i, nil, corev1.EventTypeWarning, reason, "Serving", "%s: %s", about, text[:min(len(text), maxNote)])
+			}
+		}
+		tell := func(reason, about string, list []string) { tellOf(speaks, reason, about, list) }
+		if !ingressclass.IsOurs(i, s.classes) {
+			if name := i.Spec.IngressClassName; name != nil {
+				if _, err := s.classes.Get(*name); apierrors.IsNotFound(err) {
+					tell("IngressClassNotFound", "Nobody serves it, for there is no IngressClass", []string{*name})
+				}
+			}
+			continue
+		}
+		ours = append(ours, i)
+		if s.refused != "" { // each machine says it of itself
+			tellOf(true, "PortTaken", "Requests do not reach it on machine "+string(s.cfg.Kit.Peer), []string{s.refused})
+		}
+		tell("PortTaken", "Requests do not reach it where others have the machines' ports", taken)
+		tell("AnnotationNotCarriedOut", "These annotations have no effect here", route.ListUnknown(i))
+		tell("IngressClosed", "Nobody is let in", route.ListClosed(i))
+		tell("PathNotServed", "These paths lead nowhere", route.ListUnserved(i))
+	}
+	s.told = told
+	return route.NewTable(ours)
+}
+
+// givesWay reports whether a pod on this machine's own network wants to listen on one of our
+// ports, as other ingress controllers do: it could not while we have it.
+func (s *Server) givesWay() bool {
+	pods, _ := s.pods.List(labels.Everything()) // an informer's lister does not fail
+	return slices.ContainsFunc(pods, func(p *corev1.Pod) bool {
+		return p.Spec.NodeName == string(s.cfg.Kit.Peer) && ingressclass.TakesPorts(p)
+	})
+}
+
+// listTakenPorts returns who has our ports on machines. To Services of type LoadBalancer with the
+// machines' own addresses the kernel gives the connections.
+func (s *Server) listTakenPorts() (out []string) {
+	nodes, _ := s.speaker.Nodes.List(labels.Everything()) // an informer's lister does not fail
+	ofMachine := func(in corev1.LoadBalancerIngress) bool {
+		return slices.ContainsFunc(nodes, func(n *corev1.Node) bool {
+			return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Address == in.IP })
+		})
+	}
+	services, _ := s.services.List(labels.Everything()) // likewise
+	for _, svc := range services {
+		if ingressclass.TakesPorts(svc) && slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, ofMachine) {
+			for _, port := range ingressclass.ListPorts(svc) {
+				out = append(out, fmt.Sprintf("port %d by service %s/%s", port, svc.Namespace, svc.Name))
+			}
+		}
+	}
+	pods, _ := s.pods.List(labels.Everything()) // likewise
+	for _, p := range pods {
+		if ingressclass.TakesPorts(p) {
+			for _, port := range ingressclass.ListPorts(p) {
+				out = append(out, fmt.Sprintf("port %d by pod %s/%s", port, p.Namespace, p.Name))
+			}
+		}
+	}
+	slices.Sort(out)
+	return out
+}

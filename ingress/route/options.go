@@ -1,0 +1,142 @@
+package route
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/docker/go-units"
+	networkingv1 "k8s.io/api/networking/v1"
+)
+
+// Options are what annotations ask for. They are those of ingress-nginx, which was retired in
+// 2026 and whose manifests are everywhere.
+type Options struct {
+	// MaxBody is the largest request in bytes; 0: any.
+	MaxBody int64
+	// ForceHTTPS sends clients who come without TLS to the same address with it, PreferHTTPS
+	// those of hosts that have a certificate.
+	ForceHTTPS, PreferHTTPS bool
+	// Timeout is for how long the backend may say nothing while it is waited for; 0: any time.
+	Timeout time.Duration
+	// Access says who may send requests.
+	Access Access
+	// CORS is for pages of other sites.
+	CORS CORS
+	// Redirect is where all requests are sent; empty: to the backend. RedirectCode is the status
+	// of the answer.
+	Redirect     string
+	RedirectCode int
+	// AppRoot is where requests for "/" are sent, if it is set.
+	AppRoot string
+	// Cookie keeps a client with one pod, if it has a name.
+	Cookie Cookie
+	// Host is the name by which the backend is asked; empty: the client's.
+	Host string
+	// Protocol is how the backend is asked: "HTTP", "HTTPS", "GRPC" or "GRPCS".
+	Protocol string
+
+	regex   bool
+	rewrite string // may name groups of a regular expression, as $1
+}
+
+// Cookie describes the one that keeps a client with its pod.
+type Cookie struct {
+	Name, Path, Domain, SameSite string
+	MaxAge                       int // in seconds; 0: until the client ends
+	Secure                       bool
+}
+
+const annotationPrefix = "nginx.ingress.kubernetes.io/"
+
+// knownAnnotations are carried out. The bodies of requests and answers are passed on as they
+// come, so what asks for that, or sets the size of buffers, is too.
+func knownAnnotations() []string {
+	return []string{
+		"proxy-body-size", "ssl-redirect", "force-ssl-redirect", "proxy-read-timeout", "backend-protocol", "use-regex", "rewrite-target",
+		"whitelist-source-range", "allowlist-source-range", "denylist-source-range", "auth-type", "auth-secret", "auth-secret-type", "auth-realm",
+		"affinity", "affinity-mode", "session-cookie-name", "session-cookie-path", "session-cookie-domain", "session-cookie-samesite",
+		"session-cookie-max-age", "session-cookie-expires", "session-cookie-secure", "session-cookie-change-on-failure",
+		"enable-cors", "cors-allow-origin", "cors-allow-methods", "cors-allow-headers", "cors-allow-credentials", "cors-expose-headers", "cors-max-age",
+		"permanent-redirect", "permanent-redirect-code", "temporal-redirect", "temporal-redirect-code", "app-root", "upstream-vhost",
+		"proxy-buffering", "proxy-request-buffering", "proxy-buffer-size", "proxy-buffers-number",
+	}
+}
+
+// ListUnknown returns the annotations for ingress-nginx that have no effect here, sorted.
+func ListUnknown(i *networkingv1.Ingress) (out []string) {
+	known := slices.Concat(knownAnnotations(), listGuards())
+	for key := range i.Annotations {
+		if name, ok := strings.CutPrefix(key, annotationPrefix); ok && !slices.Contains(known, name) {
+			out = append(out, key)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// ListClosed returns why nobody may come in, if that is so.
+func ListClosed(i *networkingv1.Ingress) []string {
+	if a := readAccess(i); a.Closed != "" {
+		return []string{a.Closed}
+	}
+	return nil
+}
+
+// ListUnserved returns the paths that lead nowhere here, each with the reason.
+func ListUnserved(i *networkingv1.Ingress) (out []string) {
+	regex := readOptions(i).regex
+	for _, r := range i.Spec.Rules {
+		if r.HTTP == nil {
+			continue
+		}
+		for _, p := range r.HTTP.Paths {
+			if _, err := newMatcher(p.Path, p.PathType, regex); err != nil {
+				out = append(out, r.Host+p.Path+" "+err.Error())
+			} else if p.Backend.Service == nil {
+				out = append(out, r.Host+p.Path+" has a backend that is no Service")
+			}
+		}
+	}
+	if b := i.Spec.DefaultBackend; b != nil && b.Service == nil {
+		out = append(out, "the default backend is no Service")
+	}
+	return out
+}
+
+func readOptions(i *networkingv1.Ingress) Options {
+	get := func(name string) string { return i.Annotations[annotationPrefix+name] }
+	o := Options{
+		Access: readAccess(i), CORS: readCORS(i), AppRoot: get("app-root"), Host: get("upstream-vhost"),
+		Protocol: strings.ToUpper(get("backend-protocol")), rewrite: get("rewrite-target"),
+		ForceHTTPS: get("force-ssl-redirect") == "true", PreferHTTPS: len(i.Spec.TLS) > 0 && get("ssl-redirect") != "false",
+	}
+	o.regex = get("use-regex") == "true" || strings.Contains(o.rewrite, "$")
+	if size, err := units.RAMInBytes(get("proxy-body-size")); err == nil {
+		o.MaxBody = size
+	}
+	for _, kind := range []struct {
+		name string
+		code int
+	}{{"permanent-redirect", 301}, {"temporal-redirect", 302}} { // of both the latter counts
+		if to := get(kind.name); to != "" {
+			o.Redirect, o.RedirectCode = to, kind.code
+			if code, err := strconv.Atoi(get(kind.name + "-code")); err == nil && code >= 300 && code < 400 {
+				o.RedirectCode = code
+			}
+		}
+	}
+	if get("affinity") == "cookie" {
+		o.Cookie = Cookie{
+			Name: cmp.Or(get("session-cookie-name"), "INGRESSCOOKIE"), Path: get("session-cookie-path"), Domain: get("session-cookie-domain"),
+			SameSite: get("session-cookie-samesite"), Secure: get("session-cookie-secure") == "true",
+		}
+		o.Cookie.MaxAge, _ = strconv.Atoi(cmp.Or(get("session-cookie-max-age"), get("session-cookie-expires"))) // without: 0
+	}
+	if seconds, err := strconv.Atoi(get("proxy-read-timeout")); err == nil {
+		o.Timeout = time.Duration(seconds) * time.Second
+	}
+	return o
+}

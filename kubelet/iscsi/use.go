@@ -1,0 +1,107 @@
+package iscsi
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"skein.dev/skein/api/atomicfile"
+)
+
+// useDir is the folder in a pod's directory with a record of each of its disks.
+const useDir = "iscsi"
+
+// use is the record of a disk that a pod has.
+type use struct {
+	IQN string `json:"iqn"`
+	LUN int32  `json:"lun"`
+	// Begun are the portals to which this node has a session only for its pods.
+	Begun []string `json:"begun,omitempty"`
+	// Interface is the initiator's record that was made for the volume, if any.
+	Interface string `json:"interface,omitempty"`
+}
+
+// pathOfUse returns where a pod's use of a disk is on record.
+func (i *Initiator) pathOfUse(pod types.UID, volume string) string {
+	return filepath.Join(i.cfg.PodsDir, string(pod), useDir, volume+".json")
+}
+
+// recordUse writes down that a pod is being given the disk, and which sessions will have
+// been begun for it: those that are missing, and those that another pod has begun.
+func (i *Initiator) recordUse(path, volume string, d *Disk, sessions map[string]session) error {
+	others, err := i.findUses(d.IQN, "") // with that of an earlier attempt
+	if err != nil {
+		return err
+	}
+	u := use{IQN: d.IQN, LUN: d.LUN}
+	for _, portal := range d.Portals {
+		if sessions[portal] == (session{}) || slices.ContainsFunc(others, func(o *use) bool { return slices.Contains(o.Begun, portal) }) {
+			u.Begun = append(u.Begun, portal)
+		}
+	}
+	if d.InitiatorName != "" {
+		u.Interface = ownInterface(d.Portals[0], volume)
+	}
+	b, err := json.Marshal(u)
+	if err != nil {
+		return fmt.Errorf("encode record of disk: %w", err)
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
+		return fmt.Errorf("make directory of disks: %w", err)
+	}
+	if err := atomicfile.WriteSynced(path, b, 0o600); err != nil {
+		return fmt.Errorf("write record of disk: %w", err)
+	}
+	return nil
+}
+
+// readUses returns the records of a pod, or of all ("*"), by their paths.
+func (i *Initiator) readUses(pod types.UID) (map[string]*use, error) {
+	files, err := filepath.Glob(filepath.Join(i.cfg.PodsDir, string(pod), useDir, "*.json"))
+	if err != nil {
+		return nil, fmt.Errorf("list disks of pods: %w", err)
+	}
+	out := make(map[string]*use, len(files))
+	for _, path := range files {
+		b, err := os.ReadFile(path)
+		if errors.Is(err, os.ErrNotExist) {
+			continue // released meanwhile
+		}
+		u := &use{}
+		if err == nil {
+			err = json.Unmarshal(b, u)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read record of disk %s: %w", path, err)
+		}
+		out[path] = u
+	}
+	return out, nil
+}
+
+// findUses returns the records of a target's disks but for that at a path.
+func (i *Initiator) findUses(iqn, except string) ([]*use, error) {
+	all, err := i.readUses("*")
+	if err != nil {
+		return nil, err
+	}
+	var out []*use
+	for path, u := range all {
+		if u.IQN == iqn && path != except {
+			out = append(out, u)
+		}
+	}
+	return out, nil
+}
+
+func removeUse(path string) error {
+	if err := os.Remove(path); err != nil {
+		return fmt.Errorf("remove record of disk: %w", err)
+	}
+	return nil
+}

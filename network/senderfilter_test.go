@@ -1,0 +1,78 @@
+package network_test
+
+import (
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"skein.dev/skein/network"
+	"skein.dev/skein/network/cni"
+	"skein.dev/skein/network/nstest"
+)
+
+// routeTo makes the address reachable by the link, without a gateway.
+func routeTo(t *testing.T, in *nstest.NS, link, to string) {
+	t.Helper()
+	in.Do(t, func() error {
+		l, err := netlink.LinkByName(link)
+		if err != nil {
+			return err
+		}
+		return netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: cni.HostNet(addr(to)), Scope: netlink.SCOPE_LINK})
+	})
+}
+
+func TestAPodSendsIPv6InItsOwnNameOnly(t *testing.T) {
+	const machine, own, others, strange = "fd00:99::1", "fd00:1::5", "fd00:1::6", "2001:db8::9"
+	m, pod, other := nstest.New(t), nstest.New(t), nstest.New(t)
+	m.Join(t, "skp0", machine+"/128", pod, "eth0", own+"/128")
+	m.Join(t, "skp1", "", other, "eth0", others+"/128")
+	routeTo(t, m, "skp0", own)
+	routeTo(t, m, "skp1", others)
+	routeTo(t, pod, "eth0", machine)
+	for _, a := range []string{others, strange} {
+		pod.Address(t, "eth0", a+"/128")
+	}
+	self := network.Peer{Name: "p1", PodCIDRs: []netip.Prefix{prefix("fd00:1::/64")}}
+	feed := &network.Feed{}
+	feed.Set([]network.Peer{self})
+	n, err := network.New(network.Config{Peer: self.Name, NetNS: m.Path, Peers: feed})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Reconcile(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	var heard net.PacketConn
+	m.Do(t, func() (err error) { heard, err = net.ListenPacket("udp6", "["+machine+"]:99"); return err })
+	defer heard.Close()
+	send := func(from string) {
+		t.Helper()
+		pod.Do(t, func() error {
+			c, err := (&net.Dialer{LocalAddr: &net.UDPAddr{IP: net.ParseIP(from)}}).Dial("udp6", "["+machine+"]:99")
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			_, err = c.Write([]byte(from))
+			return err
+		})
+	}
+	hear := func(what string) {
+		t.Helper()
+		_ = heard.SetReadDeadline(time.Now().Add(10 * time.Second))
+		buf := make([]byte, 64)
+		if size, _, err := heard.ReadFrom(buf); err != nil || string(buf[:size]) != own {
+			t.Errorf("%s: heard %q, %v; want the pod's own address", what, buf[:size], err)
+		}
+	}
+	send(own)
+	hear("the machine is found as a neighbour") // so what comes next leaves the pod at once
+	send(others)
+	send(strange)
+	send(own)
+	hear("after packets in the name of others")
+}

@@ -1,0 +1,92 @@
+package render
+
+import (
+	"fmt"
+	"slices"
+
+	"go4.org/netipx"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+
+	"skein.dev/skein/network/filter"
+	"skein.dev/skein/network/lb"
+)
+
+// group is a set of peers that a rule names: pods by labels, or ranges of addresses.
+type group struct {
+	namespace  string          // of the pods, unless namespaces is set
+	namespaces labels.Selector // of the labels of their namespace
+	pods       labels.Selector
+	port       string // name of the one port that is meant; empty: all
+	protocol   lb.Protocol
+	ranges     []netipx.IPRange // in place of all others
+
+	members map[types.NamespacedName][]filter.Member
+	set     *filter.Set // of the members; nil after they have changed
+}
+
+// nameSet returns the name of the group's set, the same for equal groups.
+func (g *group) nameSet() string {
+	if g.ranges != nil {
+		return "ranges-" + hashText(fmt.Sprint(g.ranges))
+	}
+	namespaces := "="
+	if g.namespaces != nil {
+		namespaces = "~" + g.namespaces.String()
+	}
+	return "pods-" + hashText(fmt.Sprintf("%q %q %q %q %d", namespaces, g.namespace, g.pods, g.port, g.protocol))
+}
+
+// setPod notes what a pod adds to the group now; nil: it is gone.
+func (g *group) setPod(key types.NamespacedName, p *pod, namespaces map[string]labels.Set) {
+	if g.ranges != nil {
+		return
+	}
+	var now []filter.Member
+	if p != nil && g.selectsPod(p, namespaces) {
+		m := filter.Member{}
+		if g.port != "" {
+			m.Protocol, m.Port = g.protocol, p.findPort(g.port, g.protocol)
+		}
+		if g.port == "" || m.Port != 0 {
+			for _, a := range p.addresses {
+				m.Addr = a
+				now = append(now, m)
+			}
+		}
+	}
+	before := g.members[key]
+	if slices.Equal(before, now) {
+		return
+	}
+	g.set = nil
+	delete(g.members, key)
+	if len(now) > 0 {
+		g.members[key] = now
+	}
+}
+
+func (g *group) selectsPod(p *pod, namespaces map[string]labels.Set) bool {
+	if g.namespaces == nil {
+		return p.namespace == g.namespace && g.pods.Matches(p.labels)
+	}
+	of, known := namespaces[p.namespace]
+	return known && g.namespaces.Matches(of) && g.pods.Matches(p.labels)
+}
+
+// snapshotSet returns the group's set as it is now, the same one while nothing changes.
+func (g *group) snapshotSet() *filter.Set {
+	if g.set != nil {
+		return g.set
+	}
+	g.set = &filter.Set{Ranges: g.ranges, WithPorts: g.port != ""}
+	if g.ranges == nil {
+		g.set.Members = make(map[filter.Member]struct{}, len(g.members))
+		for _, all := range g.members {
+			for _, m := range all {
+				g.set.Members[m] = struct{}{}
+			}
+		}
+	}
+	return g.set
+}

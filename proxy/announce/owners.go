@@ -1,0 +1,127 @@
+package announce
+
+import (
+	"context"
+	"net/netip"
+	"strings"
+	"sync"
+	"time"
+
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/store"
+	"skein.dev/skein/proxy/owner"
+)
+
+// ownerKeys are one key for each address that a peer answers for. The value is the peer's name and,
+// for humans, since when.
+const ownerKeys = "/skein/address-owners/"
+
+// changeWithin bounds one change of a record. Leases are renewed meanwhile.
+const changeWithin = 2 * time.Second
+
+func readRecords(v store.View) map[netip.Addr]owner.Record {
+	out := map[netip.Addr]owner.Record{}
+	for kv := range v.Ascend(ownerKeys, "") {
+		a, err := netip.ParseAddr(strings.TrimPrefix(kv.Key, ownerKeys))
+		if err != nil {
+			continue // nobody writes such a key
+		}
+		name, _, _ := strings.Cut(string(kv.Value), " ")
+		out[a] = owner.Record{Peer: member.Name(name), Revision: int64(kv.ModRevision)}
+	}
+	return out
+}
+
+// changeOwners takes addresses and gives them back, as package owner plans it.
+func (a *Announcer) changeOwners(ctx context.Context) {
+	if a.cfg.Kit.ReplicaVerified != nil && !a.cfg.Kit.ReplicaVerified() {
+		return // what it shows may be old
+	}
+	c, err := a.readCluster()
+	if err != nil {
+		a.log.DebugContext(ctx, "cannot decide who answers for addresses", "err", err)
+		return
+	}
+	facts := owner.Facts{Records: readRecords(a.cfg.Store.Local()), Want: c.Wants(), Present: c.ListPresent()}
+	a.mu.Lock()
+	ops := a.machine.Plan(facts, time.Now())
+	a.mu.Unlock()
+	a.carryOut(ctx, ops)
+}
+
+// giveBack deletes the records of this peer, so that others need not wait.
+func (a *Announcer) giveBack(ctx context.Context) {
+	a.mu.Lock()
+	ops := a.machine.End(time.Now())
+	a.mu.Unlock()
+	a.carryOut(context.WithoutCancel(ctx), ops)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.machine = owner.New(a.cfg.Kit.Peer) // whoever runs next begins anew
+}
+
+func (a *Announcer) carryOut(ctx context.Context, ops []owner.Op) {
+	if len(ops) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeWithin)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, op := range ops {
+		all.Go(func() { a.proposeOwner(ctx, op) })
+	}
+	all.Wait()
+}
+
+func (a *Announcer) proposeOwner(ctx context.Context, op owner.Op) {
+	key, asked := ownerKeys+op.Address.String(), time.Now()
+	write := store.Op{Key: key, Delete: op.Release}
+	if !op.Release {
+		write.Value = []byte(string(a.cfg.Kit.Peer) + " " + asked.Format(time.RFC3339Nano))
+	}
+	r, err := a.cfg.Store.Propose(ctx, store.Txn{Compare: []store.Compare{{Key: key, ModRevision: store.Revision(op.Revision)}}, Ops: []store.Op{write}})
+	if err != nil {
+		a.log.DebugContext(ctx, "cannot change who answers for an address", "address", op.Address, "err", err)
+		return
+	}
+	if !r.Succeeded || op.Release {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.machine.Took(op, int64(r.Revision), asked, time.Now())
+}
+
+// keepLeases renews what this peer has until ctx ends. It waits for no answer before it asks again:
+// one that was sent to a leader that has just died comes late.
+func (a *Announcer) keepLeases(ctx context.Context) {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	tick := time.NewTicker(owner.RenewEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if len(a.listHeld()) > 0 {
+			asking.Go(func() { a.renewLeases(ctx) })
+		}
+	}
+}
+
+// renewLeases asks the quorum whether this peer's addresses are still its own.
+func (a *Announcer) renewLeases(ctx context.Context) {
+	asked := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, owner.LeaseTime) // later it is worth nothing
+	defer cancel()
+	v, err := a.cfg.Store.Current(ctx)
+	if err != nil {
+		return // the lease runs out by itself
+	}
+	records := readRecords(v)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.machine.Renew(records, asked)
+}

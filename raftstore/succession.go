@@ -1,0 +1,93 @@
+package raftstore
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"skein.dev/skein/api/member"
+)
+
+// replaceSilentLeader has a voter stand for election as soon as a majority of them has heard
+// nothing from a leader for Timing.Heartbeat, until ctx ends.
+//
+// Raft's own followers look only now and then, each refuses its vote until it has missed the
+// leader itself, and who stands in vain waits once more: together up to five seconds. All that
+// makes an election safe remains theirs.
+func (s *Store) replaceSilentLeader(ctx context.Context) {
+	for {
+		changed := s.leader.changed.nextSignal()
+		var again <-chan time.Time
+		if s.raft.State() != raft.Leader {
+			wait := s.cfg.Timing.Heartbeat - time.Since(s.raft.LastContact())
+			if wait <= 0 {
+				if s.raft.State() == raft.Follower { // who stands for election is busy with that
+					s.callSuccessor(ctx)
+				}
+				wait = s.cfg.Timing.Heartbeat / 4 // it has this time to be elected
+			}
+			again = time.After(wait)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-again:
+		}
+	}
+}
+
+// successionTimeout bounds the wait for the other voters. It is over at once if all but the
+// leader answer.
+const successionTimeout = 200 * time.Millisecond
+
+// callSuccessor asks all other voters whether they miss the leader, too. If a majority does,
+// the one with most of the log is told to stand for election, as by a leader that hands over
+// (Raft thesis, 3.10). All voters ask, and one of them tells it: so it is told once.
+func (s *Store) callSuccessor(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, successionTimeout)
+	defer cancel()
+	voters := s.members.voterIDs()
+	if !slices.Contains(voters, s.cfg.ServerID) {
+		return
+	}
+	conditions := s.quorum.askAll(ctx, withoutServer(voters, s.leader.leaderID()))
+	successor, teller := chooseSuccessor(conditions, s.cfg.Timing.Heartbeat/2, len(voters))
+	at, known := s.members.addressOf(successor)
+	if teller != s.cfg.ServerID || !known {
+		return
+	}
+	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
+	err := repeatOnStaleConn(func() error {
+		return s.transport.TimeoutNow(raft.ServerID(successor), raftAddress(successor, at), request, &raft.TimeoutNowResponse{})
+	})
+	if err != nil {
+		s.log.DebugContext(ctx, "a successor of the store's leader was not told", "server", string(successor), "err", err)
+	}
+}
+
+// chooseSuccessor returns who is to stand for election, and who tells it; nobody unless a
+// majority of so many voters has missed the leader for the time. All that know the same choose
+// the same.
+func chooseSuccessor(conditions map[member.ServerID]Condition, missedFor time.Duration, voters int) (successor, teller member.ServerID) {
+	var missing []member.ServerID
+	for id, c := range conditions {
+		if c.Leaderless >= missedFor && !c.cannotWrite() { // a vote must be written down
+			missing = append(missing, id)
+		}
+	}
+	if len(missing) < 2 || len(missing) <= voters/2 {
+		return "", "" // a single voter elects itself
+	}
+	slices.SortFunc(missing, func(a, b member.ServerID) int {
+		return cmp.Or(conditions[b].LogEnd.Compare(conditions[a].LogEnd), cmp.Compare(a, b))
+	})
+	return missing[0], slices.Min(missing[1:])
+}
+
+func withoutServer(ids []member.ServerID, id member.ServerID) []member.ServerID {
+	return slices.DeleteFunc(slices.Clone(ids), func(one member.ServerID) bool { return one == id })
+}

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func TestASeedReplaysItsPlan(t *testing.T) {
+	first, again, other := makePlan(7, 5, listFaultKinds()), makePlan(7, 5, listFaultKinds()), makePlan(8, 5, listFaultKinds())
+	same := 0
+	for n := range 200 {
+		f := first(n)
+		if diff := cmp.Diff(f, again(n), cmp.AllowUnexported(fault{})); diff != "" {
+			t.Fatalf("fault %d:\n%s", n, diff)
+		}
+		if f.String() == other(n).String() {
+			same++
+		}
+		if f.kind != "all killed" && len(f.victims) > 2 {
+			t.Errorf("fault %d hits a majority: %v", n, f)
+		}
+	}
+	if same > 100 {
+		t.Errorf("another seed has %d of 200 faults in common", same)
+	}
+}
+
+func TestGapsAndContradictionsOfWatchesAreFound(t *testing.T) {
+	for _, c := range []struct {
+		rule string
+		see  func(w *watched, a, b *span)
+		want string
+	}{
+		{"two that agree are well", func(w *watched, a, b *span) {
+			w.addEvent(a, 5, "x=1")
+			w.addEvent(b, 5, "x=1")
+			w.addEvent(b, 6, "") // a bookmark
+		}, ""},
+		{"one that began later need not have all", func(w *watched, a, b *span) {
+			b.from, b.to = 5, 5
+			w.addEvent(a, 5, "x=1")
+			w.addEvent(a, 7, "x=2")
+			w.addEvent(b, 7, "x=2")
+		}, ""},
+		{"an event that only the other saw", func(w *watched, a, b *span) {
+			w.addEvent(a, 5, "x=1")
+			w.addEvent(a, 7, "x=2")
+			w.addEvent(b, 7, "x=2")
+		}, `watch on p2 from 0 to 7: "x=1" at 5 is missing`},
+		{"a write that was acknowledged and not seen", func(w *watched, a, _ *span) {
+			w.addWrite("6", "x", "1")
+			w.addEvent(a, 7, "x=2")
+		}, `"x=1" at 6 is missing`},
+		{"an event that comes twice", func(w *watched, a, _ *span) {
+			w.addEvent(a, 5, "x=1")
+			w.addEvent(a, 5, "x=1")
+		}, "revision 5 (x=1) after 5"},
+		{"different data at one revision", func(w *watched, a, b *span) {
+			w.addEvent(a, 5, "x=1")
+			w.addEvent(b, 5, "x=2")
+		}, `revision 5 is "x=2" on p2, and "x=1" elsewhere`},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			a, b := &span{events: map[int64]string{}}, &span{peer: 1, events: map[int64]string{}}
+			w := &watched{acknowledged: map[int64]string{}, spans: []*span{a, b}}
+			c.see(w, a, b)
+			got := strings.Join(w.findProblems(), "\n")
+			if (c.want == "") != (got == "") || !strings.Contains(got, c.want) {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,149 @@
+// Command chaos has a lab of peers suffer one fault after the other while clients use it, and
+// checks that all they saw fits what is promised (docs/guarantees.md): `make chaos`.
+//
+// Its invariant: the seed alone decides which faults come, on whom and for how long.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"skein.dev/skein/tests/linear"
+)
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := runChaos(ctx)
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "chaos:", err)
+		os.Exit(1)
+	}
+}
+
+// run is one run of the program.
+type run struct {
+	mesh     *mesh
+	seed     uint64
+	requests string // the directory of the files that the asking pods write
+	begun    time.Time
+	history  linear.History
+	watched  watched
+	writes   writes
+}
+
+func runChaos(ctx context.Context) error {
+	minutes := flag.Float64("minutes", 30, "how long faults go on")
+	most := flag.Int("faults", 0, "end after so many faults; 0: when the time is over")
+	peers := flag.Int("peers", 5, "how many peers the lab has")
+	seed := flag.Uint64("seed", uint64(time.Now().Unix()), "which faults come")
+	only := flag.String("only", "", "kinds of faults, separated by commas; empty: all")
+	flag.Parse()
+	kinds := listFaultKinds()
+	if *only != "" {
+		kinds = nil
+		for name := range strings.SplitSeq(*only, ",") {
+			k, err := findFaultKind(name)
+			if err != nil {
+				return err
+			}
+			kinds = append(kinds, k)
+		}
+	}
+	program, err := filepath.Abs("bin/skein")
+	if err != nil {
+		return fmt.Errorf("find the program: %w", err)
+	}
+	dir, err := os.MkdirTemp("", "chaos-") // short: sockets live below it
+	if err != nil {
+		return fmt.Errorf("make directory: %w", err)
+	}
+	r := &run{
+		mesh: &mesh{program: program, dir: dir, images: "build/images"}, seed: *seed,
+		requests: dir + ".requests", watched: watched{acknowledged: map[int64]string{}},
+	}
+	for i := range *peers {
+		r.mesh.names = append(r.mesh.names, fmt.Sprintf("p%d", i+1))
+	}
+	defer func() {
+		if _, err := r.mesh.runLab(context.WithoutCancel(ctx), "down"); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+		}
+		_ = os.RemoveAll(r.requests)
+	}()
+	fmt.Printf("seed %d: the same faults come again with `make chaos SEED=%d`\n", *seed, *seed)
+	if err := r.prepareMesh(ctx); err != nil {
+		return err
+	}
+	return r.injectFaults(ctx, makePlan(*seed, *peers, kinds), time.Duration(*minutes*float64(time.Minute)), *most)
+}
+
+// prepareMesh makes the mesh and the workload.
+func (r *run) prepareMesh(ctx context.Context) error {
+	if err := os.MkdirAll(r.requests, 0o777); err != nil {
+		return fmt.Errorf("make directory: %w", err)
+	}
+	if err := r.mesh.startPeers(ctx); err != nil {
+		return err
+	}
+	if _, err := r.mesh.runSkein(ctx, fmt.Appendf(nil, workload, r.requests), "kubectl", "apply", "-f", "-"); err != nil {
+		return err
+	}
+	for _, what := range []string{"deployment/chaos", "daemonset/asks"} {
+		if _, err := r.mesh.runSkein(ctx, nil, "kubectl", "rollout", "status", what, "--timeout=180s"); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, recoveryTime)
+	defer cancel()
+	return r.mesh.waitHealthy(ctx)
+}
+
+// injectFaults lets faults happen while clients and watches go on, and checks at the end all that
+// they saw.
+func (r *run) injectFaults(ctx context.Context, plan func(int) fault, length time.Duration, most int) error {
+	r.begun = time.Now()
+	busy, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var clients sync.WaitGroup
+	for i := range r.mesh.names {
+		for c := range 2 {
+			clients.Go(func() { r.runClient(busy, 2*i+c, i) })
+		}
+		clients.Go(func() { r.watchRegisters(busy, i) })
+	}
+	var failed error
+	for n := 0; ctx.Err() == nil && failed == nil && time.Since(r.begun) < length && (most == 0 || n < most); n++ {
+		failed = r.injectFault(ctx, plan(n))
+	}
+	cancel()
+	clients.Wait()
+	return errors.Join(failed, ctx.Err(), r.checkResults())
+}
+
+// checkTime bounds the search for an order that explains what clients saw of one register.
+const checkTime = time.Minute
+
+// checkResults checks what clients and watches saw.
+func (r *run) checkResults() error {
+	all, unknown := r.history.Count()
+	fmt.Printf("%d operations, of which %d with an unknown outcome; the longest time without a write was %.1f s\n", all, unknown, r.writes.longestGap().Seconds())
+	err := r.history.Check(checkTime)
+	problems := r.watched.findProblems()
+	if n := len(problems); n > 20 {
+		problems = append(problems[:20], fmt.Sprintf("and %d more", n-20))
+	}
+	if len(problems) > 0 {
+		err = errors.Join(err, errors.New(strings.Join(problems, "\n")))
+	}
+	return err
+}

@@ -1,0 +1,33 @@
+package upgrade_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"skein.dev/skein/upgrade"
+)
+
+func TestWhatSomebodyElseHasUpgradedIsNotRestarted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &fakeMesh{level: 1, scene: scene{
+			Programs: map[string]program{"v1": {Level: 1}, "v2": {Level: 1}},
+			Peers:    []*machine{{Name: "a", Raft: "leader", Runs: "v1"}, {Name: "b", Raft: "voter", Runs: "v1"}},
+		}}
+		s := m.survey(t.Context())
+		s.Offers = []upgrade.Offer{{Build: m.build("v2"), File: "v2"}}
+		plan := s.MakePlan()
+		for _, want := range []float64{6, 0} { // the second one was planned before the first had begun
+			r := upgrade.Roll{Mesh: m, Within: time.Minute, Soak: time.Second, Accepted: s.Mesh, Say: func(string) {}}
+			results, err := r.Run(t.Context(), plan)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, one := range results {
+				if one.Outcome != upgrade.Upgraded || one.Seconds != want {
+					t.Errorf("got %+v, want that it took %v s", one, want)
+				}
+			}
+		}
+	})
+}
