@@ -286,6 +286,29 @@ func testHeldDevice(t *testing.T, release func(*volume.Set) error) {
 	}
 }
 
+// Such a device would show the next file that is attached on this machine: another pod's volume.
+func TestALoopDeviceWithoutAFileIsNoVolume(t *testing.T) {
+	needMounts(t)
+	const minor = 1<<20 - 1 // the highest, which nobody uses
+	device := filepath.Join(t.TempDir(), "loop")
+	if err := unix.Mknod(device, unix.S_IFBLK|0o600, int(unix.Mkdev(7, minor))); err != nil {
+		t.Fatal(err)
+	}
+	block := corev1.PersistentVolumeBlock
+	s, _ := open(t, &cluster{volumes: map[string]*corev1.PersistentVolume{"c": persistent("pv", func(s *corev1.PersistentVolumeSpec) {
+		localVolume(device)(s)
+		s.VolumeMode = &block
+	})}})
+	p := claiming("u", "c")
+	p.Spec.Containers[0].VolumeMounts, p.Spec.Containers[0].VolumeDevices = nil, []corev1.VolumeDevice{{Name: "v", DevicePath: "/dev/x"}}
+	if _, err := s.Ensure(t.Context(), p); err == nil || !strings.Contains(err.Error(), "no file is attached") {
+		t.Errorf("got %v, want that no file is attached", err)
+	}
+	if err := s.Remove(t.Context(), p.UID); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestAnEphemeralVolumeIsThatOfThePodsOwnClaim(t *testing.T) {
 	c := &cluster{volumes: map[string]*corev1.PersistentVolume{"p-v": persistent("pv", localVolume(t.TempDir()))}}
 	s, _ := open(t, c)

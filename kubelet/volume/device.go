@@ -33,6 +33,10 @@ func (s *Set) holdDevice(uid types.UID, volume, device string) error {
 	if holders, err := findLoopsBelow(s.deviceDir(uid)); err != nil || holders[volume] != "" {
 		return err
 	}
+	// A free one would get its holder's number, or later show another's volume.
+	if _, err := os.Stat(fmt.Sprintf("/sys/dev/block/%d:%d/loop", loopMajor, unix.Minor(st.Rdev))); err != nil {
+		return fmt.Errorf("hold device %s: no file is attached to this loop device", device)
+	}
 	at := filepath.Join(s.deviceDir(uid), volume) // by this path the holder is found again
 	if err := makeMountTarget(at, false); err != nil {
 		return err
@@ -42,7 +46,7 @@ func (s *Set) holdDevice(uid types.UID, volume, device string) error {
 	}
 	holder, err := mount.SetupLoop(at, mount.LoopParams{Readonly: true})
 	if err != nil {
-		return fmt.Errorf("hold device %s: %w", device, err)
+		return errors.Join(fmt.Errorf("hold device %s: %w", device, err), unix.Unmount(at, 0)) // the next try binds it again
 	}
 	return wrapError("hold device", holder.Close())
 }
