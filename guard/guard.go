@@ -174,7 +174,10 @@ func (s *Supervisor) makeUnits(rec *processRecord) {
 		score = "" // the guard's own could not be lowered, so theirs cannot
 	}
 	unitOf := func(name string, c Command) *unit {
-		return &unit{name: name, command: c, oomScore: score, grace: s.cfg.Grace, record: rec, log: s.cfg.Log, attempted: make(chan struct{}), since: time.Now()}
+		return &unit{
+			name: name, command: c, oomScore: score, grace: s.cfg.Grace, abortWithin: abortWithin,
+			record: rec, log: s.cfg.Log, attempted: make(chan struct{}), since: time.Now(),
+		}
 	}
 	if s.cfg.Engine != nil {
 		s.engine = unitOf(Engine, *s.cfg.Engine)
@@ -185,6 +188,7 @@ func (s *Supervisor) makeUnits(rec *processRecord) {
 	if s.cfg.Watchdog != nil {
 		u := unitOf(Watchdog, *s.cfg.Watchdog)
 		u.mayEnd, u.adoptsAny = true, true // it may hold pods
+		u.abortWithin = abortWatchdogWithin
 		s.watchdog = newOnDemand(u)
 		s.watchdog.setWanted(hasFencedPods(s.cfg.StateDir, s.boot))
 	}

@@ -31,14 +31,24 @@ func Start(program, config, log string) (*exec.Cmd, error) {
 
 // Keep calls start when at two looks in a row there was no guard of stateDir, or one that hangs:
 // that is killed first. It does so until ctx ends. The daemon keeps it: nobody else guards the guard.
+// If pods that must not run twice have lost their watchdog as well, it does not wait for the period.
 func Keep(ctx context.Context, stateDir string, period time.Duration, start func() error) error {
-	tick := time.NewTicker(period)
+	boot, err := bootID()
+	if err != nil {
+		return err
+	}
+	tick, soon := time.NewTicker(period), time.NewTicker(unwatchedLook)
 	defer tick.Stop()
+	defer soon.Stop()
 	for missed := 0; ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
+		case <-soon.C:
+			if !arePodsUnwatched(ctx, stateDir, boot) {
+				continue
+			}
 		}
 		_, err := Ask(ctx, stateDir, Look)
 		hangs := errors.Is(err, os.ErrDeadlineExceeded)
@@ -59,6 +69,19 @@ func Keep(ctx context.Context, stateDir string, period time.Duration, start func
 		}
 		missed = 0
 	}
+}
+
+// unwatchedLook is how often the daemon looks whether fenced pods have their watchdog. After two
+// looks the next one must still be in time for the end of the lease.
+const unwatchedLook = 2 * time.Second
+
+// arePodsUnwatched reports whether there are pods that must not run twice, and no watchdog.
+func arePodsUnwatched(ctx context.Context, stateDir, boot string) bool {
+	if !hasFencedPods(stateDir, boot) {
+		return false
+	}
+	_, err := AskWatchdog(ctx, stateDir, WatchdogRequest{})
+	return errors.Is(err, ErrNotRunning)
 }
 
 // killGuard kills the guard that listens in stateDir, and returns when it has ended.

@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -57,6 +58,15 @@ type renewer struct {
 	mu        sync.Mutex // guards the fields below
 	preferred member.ServerID
 	open      map[member.ServerID]*link.Conn // idle connections
+	keys      *peerKeys                      // as they could be read last; nil: never
+	keysErr   error                          // of the last reading
+	reading   bool                           // of the keys is under way
+}
+
+// peerKeys are what this machine proves itself by, and checks other peers by.
+type peerKeys struct {
+	cert tls.Certificate
+	pool *x509.CertPool
 }
 
 func newRenewer(cfg Config) *renewer {
@@ -102,21 +112,52 @@ func (r *renewer) sortPeers(all []LeasePeer) []LeasePeer {
 	return out
 }
 
-func (r *renewer) newDialer(p LeasePeers) (*link.Dialer, error) {
-	cert, err := tls.LoadX509KeyPair(r.cfg.Cert, r.cfg.Key)
+func readPeerKeys(cfg Config) (*peerKeys, error) {
+	cert, err := tls.LoadX509KeyPair(cfg.Cert, cfg.Key)
 	if err != nil {
 		return nil, fmt.Errorf("read certificate: %w", err)
 	}
-	pem, err := os.ReadFile(r.cfg.Pool)
+	pem, err := os.ReadFile(cfg.Pool)
 	if err != nil {
 		return nil, fmt.Errorf("read pool: %w", err)
 	}
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(pem)
+	return &peerKeys{cert, pool}, nil
+}
+
+// refreshKeys returns the keys as they are on the disk. If that fails or hangs they are those of
+// the last time: the pods would else be ended though the mesh answers, and nothing replace them.
+func (r *renewer) refreshKeys() (*peerKeys, error) {
+	r.mu.Lock()
+	behind := r.reading
+	r.reading = true
+	r.mu.Unlock()
+	if !behind {
+		awaitDisk(func() {
+			keys, err := readPeerKeys(r.cfg)
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.keys, r.keysErr, r.reading = cmp.Or(keys, r.keys), err, false
+		})
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.keys == nil {
+		return nil, cmp.Or(r.keysErr, errors.New("read certificate: the disk does not answer"))
+	}
+	return r.keys, nil
+}
+
+func (r *renewer) newDialer(p LeasePeers) (*link.Dialer, error) {
+	keys, err := r.refreshKeys()
+	if err != nil {
+		return nil, err
+	}
 	return link.NewDialer(link.Credentials{
 		Self:        p.Self,
-		Certificate: func() (*tls.Certificate, error) { return &cert, nil },
-		Roots:       func() *x509.CertPool { return pool },
+		Certificate: func() (*tls.Certificate, error) { return &keys.cert, nil },
+		Roots:       func() *x509.CertPool { return keys.pool },
 		Mesh:        func() link.Mesh { return p.Mesh },
 		Authorize: func(to link.Remote) error {
 			if !slices.ContainsFunc(p.Peers, func(known LeasePeer) bool { return known.Fingerprint == to.Fingerprint }) {

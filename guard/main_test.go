@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"os"
 	"os/signal"
@@ -36,7 +35,7 @@ func guardMain(args []string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM)
 	defer stop()
 	cfg, err := guard.Load(args[len(args)-1])
-	cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, nil))
+	cfg.Log = guard.NewLog(os.Stderr)
 	if err == nil && args[0] == guard.WatchdogArg {
 		err = guard.RunWatchdog(ctx, cfg)
 	} else if err == nil {

@@ -158,16 +158,20 @@ func isTraced(pid int) bool {
 	return ok && !bytes.HasPrefix(after, []byte("0\n"))
 }
 
-// abortWithin bounds the time in which a hanging process writes its stacks.
-const abortWithin = 10 * time.Second
+// abortWithin bounds the time in which a hanging process writes its stacks. A watchdog has
+// less: the next one must run before the lease is over.
+const (
+	abortWithin         = 10 * time.Second
+	abortWatchdogWithin = time.Second
+)
 
 // quitWithStacks ends a process that hangs: the Go runtime answers SIGQUIT with the
 // stacks of all goroutines, in the log.
-func (p *process) quitWithStacks(ctx context.Context) (exitStatus, error) {
+func (p *process) quitWithStacks(ctx context.Context, within time.Duration) (exitStatus, error) {
 	for _, sig := range []syscall.Signal{unix.SIGQUIT, unix.SIGCONT} { // it may have been stopped
 		if err := p.sendSignal(sig); err != nil {
 			return exitStatus{}, fmt.Errorf("abort process %d: %w", p.PID, err)
 		}
 	}
-	return p.waitOrKill(ctx, abortWithin)
+	return p.waitOrKill(ctx, within)
 }

@@ -41,6 +41,7 @@ type trialState struct {
 type trial struct {
 	Trial
 
+	file os.FileInfo   // of its program when it began
 	kept chan struct{} // closed when its program was kept
 }
 
@@ -49,7 +50,11 @@ const trialLook = 250 * time.Millisecond
 
 // beginTrial restarts daemon and containerd from the program of t.
 func (s *Supervisor) beginTrial(t Trial) error {
-	if err := unix.Access(t.Program, unix.X_OK); err != nil {
+	file, err := os.Stat(t.Program)
+	if err == nil {
+		err = unix.Access(t.Program, unix.X_OK)
+	}
+	if err != nil {
 		return fmt.Errorf("try program %s: %w", t.Program, err)
 	}
 	s.trial.mu.Lock()
@@ -58,7 +63,7 @@ func (s *Supervisor) beginTrial(t Trial) error {
 		return fmt.Errorf("try program %s: %s is being tried", t.Program, s.trial.last.Program)
 	}
 	t.Failure = ""
-	s.trial.last = &trial{t, make(chan struct{})}
+	s.trial.last = &trial{t, file, make(chan struct{})}
 	s.useProgram(t.Program, errRestart)
 	s.trial.begun <- s.trial.last // it has room: there is no other trial
 	return nil
@@ -151,6 +156,9 @@ func (s *Supervisor) keepProgram() error {
 	t := s.trial.last
 	if t == nil || t.Failure != "" {
 		return errors.New("keep program: none is being tried")
+	}
+	if now, err := os.Stat(t.Program); err != nil || !os.SameFile(now, t.file) {
+		return fmt.Errorf("keep program: %s was replaced while it was tried", t.Program)
 	}
 	own := s.cfg.Daemon.Path
 	// Both names have a whole program at every moment.

@@ -135,3 +135,15 @@ func TestATrialEndsWithItsGuard(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheProgramThatWasTriedIsKept(t *testing.T) {
+	b, own := newInstalled(t)
+	b.start(t)
+	next := b.installProgram(t, "next")
+	must(t, guard.TryProgram(t.Context(), b.cfg.StateDir, guard.Trial{Program: next, Previous: own + ".previous", Within: time.Minute}))
+	b.until(t, "the new program runs", func(r guard.Report) bool { return allRun(r, next) })
+	must(t, os.Rename(b.installProgram(t, "untried"), next))
+	if err := guard.KeepProgram(t.Context(), b.cfg.StateDir); err == nil {
+		t.Error("the machine would boot with a program that has never run")
+	}
+}

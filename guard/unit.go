@@ -15,8 +15,9 @@ type unit struct {
 	command       Command
 	oomScore      string
 	grace         time.Duration
-	mayEnd        bool // status 0 means that it is done, not that it crashed
-	adoptsAny     bool // one that runs is adopted, whatever command it was started with
+	abortWithin   time.Duration // for one that hangs to write its stacks
+	mayEnd        bool          // status 0 means that it is done, not that it crashed
+	adoptsAny     bool          // one that runs is adopted, whatever command it was started with
 	record        *processRecord
 	log           *slog.Logger
 	attempted     chan struct{} // closed, by attemptedOnce, after the first attempt to adopt or start the process
@@ -80,7 +81,7 @@ func (u *unit) run(ctx context.Context, leave func() bool) error {
 		case ctx.Err() != nil:
 			return u.terminateOrLeave(ctx, p, leave())
 		case errors.Is(err, errHangs):
-			if status, err = p.quitWithStacks(ctx); err != nil {
+			if status, err = p.quitWithStacks(ctx, u.abortWithin); err != nil {
 				return err
 			}
 			status.text = "hung: " + status.text

@@ -108,8 +108,8 @@ func hasFencedPods(stateDir, boot string) bool {
 	return err != nil || len(st.Pods) > 0
 }
 
-// RunWatchdog is the watchdog's main. It returns nil when no pod has needed it for a while,
-// or ctx ends.
+// RunWatchdog is the watchdog's main. It returns nil when no pod has needed it for a while. When
+// ctx ends while it has pods it fails, so that its guard starts another.
 func RunWatchdog(ctx context.Context, cfg Config) error {
 	w, err := newWatchdog(ctx, cfg)
 	if err != nil {
@@ -123,7 +123,13 @@ func RunWatchdog(ctx context.Context, cfg Config) error {
 	if err := lockMemory(); err != nil {
 		w.log.WarnContext(ctx, "watchdog cannot lock its memory", "error", err)
 	}
-	return w.run(ctx, l)
+	if err := w.run(ctx, l); err != nil {
+		return err
+	}
+	if n := len(w.buildReport().Pods); n > 0 {
+		return fmt.Errorf("watchdog: told to end while it has %d pods", n)
+	}
+	return nil
 }
 
 func newWatchdog(ctx context.Context, cfg Config) (*watchdog, error) {
@@ -301,19 +307,19 @@ func (w *watchdog) sweepLocked(ctx context.Context) (again bool) {
 	if w.state.Lease.Valid(readUptime()) {
 		return false
 	}
-	empty := true
-	for _, p := range w.state.Pods {
-		found, err := w.cgroups.killCgroup(p.Cgroup)
-		if !found {
-			continue
+	killed := map[string]error{}
+	for _, p := range w.state.Pods { // all of them before anything is written
+		if found, err := w.cgroups.killCgroup(p.Cgroup); found {
+			killed[p.Name] = err
 		}
-		empty = false
-		if err != nil {
-			w.log.ErrorContext(ctx, "pod not ended", "pod", p.Name, "error", err)
-		}
-		w.noteEndedLocked(ctx, p.Name)
 	}
-	w.state.Lease.Swept(readUptime(), empty)
+	for name, err := range killed {
+		if err != nil {
+			w.log.ErrorContext(ctx, "pod not ended", "pod", name, "error", err)
+		}
+		w.noteEndedLocked(ctx, name)
+	}
+	w.state.Lease.Swept(readUptime(), len(killed) == 0)
 	return len(w.state.Pods) > 0
 }
 

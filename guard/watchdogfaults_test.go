@@ -1,9 +1,12 @@
 package guard_test
 
 import (
+	"context"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -84,5 +87,84 @@ func TestAWatchdogThatHangsIsReplaced(t *testing.T) {
 	})
 	if r := b.allow(t, "db", at); r.Pods["db"] != "default/db" {
 		t.Errorf("got %+v, want that the pod is fenced again", r)
+	}
+}
+
+// A write to a disk that hangs never returns, like one to a pipe that is full.
+func TestALogThatHangsKeepsNoPodAlive(t *testing.T) {
+	b, other := newFencing(t)
+	other.serve(t, b)
+	must(t, unix.Mkfifo(b.cfg.Watchdog.Log, 0o600))
+	pipe, err := unix.Open(b.cfg.Watchdog.Log, unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	must(t, err)
+	t.Cleanup(func() { _ = unix.Close(pipe) })
+	firstAt, first := startPod(t, "first")
+	secondAt, second := startPod(t, "second")
+	guardian := b.startFencing(t)
+	b.allow(t, "first", firstAt)
+	b.allow(t, "second", secondAt)
+	for err == nil {
+		_, err = unix.Write(pipe, []byte("x"))
+	}
+	must(t, guardian.Process.Signal(unix.SIGSTOP)) // its log is on the same disk
+	t.Cleanup(func() { _ = guardian.Process.Signal(unix.SIGCONT) })
+	other.refuses.Store(true)
+	gone(t, first)
+	gone(t, second)
+	_, late := startPod(t, "first/late")
+	gone(t, late)
+}
+
+func TestAWatchdogThatIsToldToEndIsReplacedWhileItHasPods(t *testing.T) {
+	b, other := newFencing(t)
+	other.serve(t, b)
+	at, pid := startPod(t, "db")
+	b.startFencing(t)
+	b.allow(t, "db", at)
+	must(t, unix.Kill(b.watchdogPID(t), unix.SIGTERM))
+	other.refuses.Store(true)
+	gone(t, pid)
+}
+
+// Both are one program, so that `pkill guard` hits both.
+func TestAGuardThatWasKilledWithItsWatchdogIsMissedAtOnce(t *testing.T) {
+	b, other := newFencing(t)
+	other.serve(t, b)
+	at, pid := startPod(t, "db")
+	first := b.startFencing(t)
+	b.allow(t, "db", at)
+	must(t, first.Process.Kill())
+	_ = first.Wait()
+	must(t, unix.Kill(b.watchdogPID(t), unix.SIGKILL))
+	other.refuses.Store(true)
+	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
+	defer cancel()
+	missed := false
+	must(t, guard.Keep(ctx, b.cfg.StateDir, time.Hour, func() error { missed = true; cancel(); return nil }))
+	if !missed {
+		t.Error("nobody would end the pod for an hour")
+	}
+	b.spawn(t)
+	gone(t, pid)
+}
+
+func TestKeysThatCannotBeReadEndNoPod(t *testing.T) {
+	for _, disk := range []string{"fails", "hangs"} {
+		t.Run("their disk "+disk, func(t *testing.T) {
+			b, other := newFencing(t)
+			other.serve(t, b)
+			at, pid := startPod(t, "db")
+			b.startFencing(t)
+			term := b.allow(t, "db", at).Term
+			must(t, os.Remove(b.cfg.Cert))
+			if disk == "hangs" {
+				must(t, unix.Mkfifo(b.cfg.Cert, 0o600))
+			}
+			other.outlivesLease(t)
+			r, err := guard.AskWatchdog(t.Context(), b.cfg.StateDir, guard.WatchdogRequest{})
+			if err != nil || r.Term != term || !alive(pid) {
+				t.Errorf("got %+v, %v, want that the pod runs on under the lease of %v", r, err, term)
+			}
+		})
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"os/signal"
 
@@ -46,7 +45,7 @@ func run(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
 	context.AfterFunc(ctx, stop)
-	log := slog.New(slog.NewTextHandler(os.Stderr, nil)).With("component", "guard")
+	log := guard.NewLog(os.Stderr).With("component", "guard")
 	for {
 		cfg, err := guard.Load(args[0])
 		if err != nil {
@@ -72,6 +71,6 @@ func runWatchdog(config string) error {
 	if err != nil {
 		return err
 	}
-	cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("component", "watchdog")
+	cfg.Log = guard.NewLog(os.Stderr).With("component", "watchdog")
 	return guard.RunWatchdog(ctx, cfg)
 }
