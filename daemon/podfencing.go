@@ -54,6 +54,7 @@ func (n *node) makePodFencing(kit component.Kit) *podFencing {
 	if n.countVoters != nil { // all that are read must be asked for before they start
 		n.informers.Core().V1().PersistentVolumeClaims().Informer()
 		n.informers.Core().V1().PersistentVolumes().Informer()
+		n.informers.Storage().V1().CSIDrivers().Informer()
 	}
 	f := &podFencing{
 		node: string(n.record.Name), leaseTime: n.FencingTime, stateDir: n.StateDir, cgroupRoot: n.CgroupParent,
@@ -167,7 +168,7 @@ func (f *podFencing) AllowStart(ctx context.Context, pod *corev1.Pod) error {
 }
 
 func (f *podFencing) decideFate(pod *corev1.Pod) (rule.Fate, error) {
-	facts := rule.Facts{Voters: f.countVoters()}
+	facts := rule.Facts{Voters: f.countVoters(), Unattached: map[string]bool{}}
 	core := f.informers.Core().V1()
 	for _, name := range attachment.ClaimNames(pod) {
 		claim, err := core.PersistentVolumeClaims().Lister().PersistentVolumeClaims(pod.Namespace).Get(name)
@@ -179,6 +180,10 @@ func (f *podFencing) decideFate(pod *corev1.Pod) (rule.Fate, error) {
 			return "", fmt.Errorf("read volume of pod: %w", err)
 		}
 		facts.Volumes = append(facts.Volumes, v)
+		if csi := v.Spec.CSI; csi != nil { // a driver without an object attaches
+			d, err := f.informers.Storage().V1().CSIDrivers().Lister().Get(csi.Driver)
+			facts.Unattached[csi.Driver] = err == nil && d.Spec.AttachRequired != nil && !*d.Spec.AttachRequired
+		}
 	}
 	nodes, err := core.Nodes().Lister().List(labels.Everything())
 	if err != nil {

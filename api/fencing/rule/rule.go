@@ -42,6 +42,8 @@ const Condition corev1.PodConditionType = "mesh.skein.dev/StopsWhenLost"
 type Facts struct {
 	// Volumes are those of all claims of the pod.
 	Volumes []*corev1.PersistentVolume
+	// Unattached names the CSI drivers of those that attach nothing (attachRequired: false).
+	Unattached map[string]bool
 	// Others are the nodes but the pod's own.
 	Others []*corev1.Node
 	// Voters is how many peers vote in the store. With a single one, every restart of that
@@ -72,7 +74,7 @@ func Decide(pod *corev1.Pod, f Facts) Fate {
 		return Evict
 	case slices.ContainsFunc(f.Volumes, func(v *corev1.PersistentVolume) bool { return !f.reachesOthers(v) }):
 		return Run // it would find its data nowhere else
-	case slices.ContainsFunc(f.Volumes, isHeldByNode) || slices.ContainsFunc(pod.Spec.Volumes, isDiskOfNode):
+	case slices.ContainsFunc(f.Volumes, f.isHeldByNode) || slices.ContainsFunc(pod.Spec.Volumes, isDiskOfNode):
 		return Run // its file system stays mounted when the pod has ended, and would be on two machines
 	case unique || slices.ContainsFunc(f.Volumes, isForOneNode):
 		return Stop
@@ -87,7 +89,15 @@ func (f Facts) reachesOthers(v *corev1.PersistentVolume) bool {
 
 // isHeldByNode reports whether the volume is a disk that the node itself connects to: no
 // controller can take it from a node that does not answer.
-func isHeldByNode(v *corev1.PersistentVolume) bool { return v.Spec.ISCSI != nil || v.Spec.FC != nil }
+// What a driver without attachments gives to one node counts as that, unless it says that it is
+// a network file system.
+func (f Facts) isHeldByNode(v *corev1.PersistentVolume) bool {
+	if csi := v.Spec.CSI; csi != nil {
+		shared := slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph"}, csi.FSType)
+		return f.Unattached[csi.Driver] && isForOneNode(v) && !shared
+	}
+	return v.Spec.ISCSI != nil || v.Spec.FC != nil
+}
 
 func isDiskOfNode(v corev1.Volume) bool { return v.ISCSI != nil || v.FC != nil }
 

@@ -35,6 +35,11 @@ func TestTheFateOfAPodWhoseMachineIsLost(t *testing.T) {
 	network, shared := volumeFor(corev1.ReadWriteOnce, ""), volumeFor(corev1.ReadWriteMany, "")
 	local, iscsi := volumeFor(corev1.ReadWriteOnce, "a"), volumeFor(corev1.ReadWriteOnce, "")
 	iscsi.Spec.ISCSI = &corev1.ISCSIPersistentVolumeSource{}
+	ofDriver := func(driver, fsType string, mode corev1.PersistentVolumeAccessMode) []*corev1.PersistentVolume {
+		v := volumeFor(mode, "")
+		v.Spec.CSI = &corev1.CSIPersistentVolumeSource{Driver: driver, FSType: fsType}
+		return []*corev1.PersistentVolume{v}
+	}
 	inline := ownedBy("StatefulSet", "")
 	inline.Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{FC: &corev1.FCVolumeSource{}}}}
 	for _, row := range []struct {
@@ -50,6 +55,10 @@ func TestTheFateOfAPodWhoseMachineIsLost(t *testing.T) {
 		{rule: "its volume lies on its machine", pod: ownedBy("StatefulSet", ""), volumes: []*corev1.PersistentVolume{network, local}, want: rule.Run},
 		{rule: "nobody can take its disk from the machine", pod: ownedBy("StatefulSet", ""), volumes: []*corev1.PersistentVolume{iscsi}, want: rule.Run},
 		{rule: "... nor one without a claim", pod: inline, want: rule.Run},
+		{rule: "... nor that of a driver without attachments", pod: ownedBy("StatefulSet", ""), volumes: ofDriver("plain", "", corev1.ReadWriteOnce), want: rule.Run},
+		{rule: "... unless it is a network file system", pod: ownedBy("StatefulSet", ""), volumes: ofDriver("plain", "nfs", corev1.ReadWriteOnce), want: rule.Stop},
+		{rule: "... or for all nodes", pod: ownedBy("StatefulSet", ""), volumes: ofDriver("plain", "", corev1.ReadWriteMany), want: rule.Stop},
+		{rule: "a driver can take its disk from the machine", pod: ownedBy("StatefulSet", ""), volumes: ofDriver("cloud", "ext4", corev1.ReadWriteOnce), want: rule.Stop},
 		{rule: "... and the user knows better", pod: ownedBy("StatefulSet", rule.Stop), volumes: []*corev1.PersistentVolume{local}, want: rule.Stop},
 		{rule: "the user wants it to run on", pod: ownedBy("StatefulSet", rule.Run), want: rule.Run},
 		{rule: "a Deployment's pod", pod: ownedBy("ReplicaSet", ""), want: rule.Evict},
@@ -67,7 +76,7 @@ func TestTheFateOfAPodWhoseMachineIsLost(t *testing.T) {
 		{rule: "off, and a Deployment", pod: ownedBy("ReplicaSet", rule.Stop), off: true, want: rule.Evict},
 		{rule: "a word that means nothing", pod: ownedBy("StatefulSet", "maybe"), want: rule.Stop},
 	} {
-		f := rule.Facts{Volumes: row.volumes, Others: others, Voters: 3, Off: row.off}
+		f := rule.Facts{Volumes: row.volumes, Unattached: map[string]bool{"plain": true}, Others: others, Voters: 3, Off: row.off}
 		if row.voters != 0 {
 			f.Voters = row.voters
 		}
