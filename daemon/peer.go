@@ -80,6 +80,7 @@ type peer struct {
 	backups         *backup.Keeper
 	schedule        *backup.Server // the schedule of backups, and what became of them
 	componentsMade  atomic.Bool    // its parts exist
+	programKept     atomic.Bool    // the guard will not go back to the program before
 	replicaWasEmpty bool           // the replica was empty when it was opened: informers wait until it is filled
 	goodbyeOnce     sync.Once      // the others are told once why this daemon ends
 }
@@ -174,7 +175,7 @@ func (p *peer) openStore(context.Context) error {
 		Dir: filepath.Join(p.DataDir, raftDir), ServerID: p.record.ServerID, Name: p.record.Name,
 		Address: p.ownAddress(), Bootstrap: p.record.First, Declines: p.declinedRoles(),
 		Raft: l.raftNetwork(p.port, link.Raft), PeerRPC: l.raftNetwork(p.port, link.Peer),
-		Log: p.log.With("component", "store"),
+		Log: p.log.With("component", "store"), OnTrial: func() bool { return !p.programKept.Load() },
 	})
 	if err != nil {
 		return err

@@ -120,6 +120,7 @@ const settleFor = 3 * time.Second
 func (p *peer) proveProgram(ctx context.Context) error {
 	r, err := guard.Ask(ctx, p.StateDir, guard.Look)
 	if errors.Is(err, guard.ErrNotRunning) {
+		p.programKept.Store(true)
 		<-ctx.Done() // keepGuard sees to it
 		return nil
 	}
@@ -142,7 +143,8 @@ func (p *peer) proveProgram(ctx context.Context) error {
 		}
 		p.log.InfoContext(ctx, "the peer is well with its new program and keeps it", "version", p.version)
 	}
-	if err := p.renewGuard(ctx, r.PID); err != nil {
+	p.programKept.Store(true)
+	if err := p.renewPrograms(ctx, r.PID, tries); err != nil {
 		return err
 	}
 	<-ctx.Done()
@@ -198,11 +200,18 @@ func (n *node) checkWell() error {
 	return nil
 }
 
-// renewGuard has the guard, which is the process pid, become the one that comes with this program,
-// if it is another: after an upgrade. What it guards goes on.
-func (n *node) renewGuard(ctx context.Context, pid int) error {
+// renewPrograms unpacks the small programs that come with this one, and has the guard, which is the
+// process pid, become that of them if it is another: after an upgrade. What it guards goes on.
+func (n *node) renewPrograms(ctx context.Context, pid int, upgraded bool) error {
 	if programs.IsCurrent(programs.Guard, fmt.Sprintf("/proc/%d/exe", pid)) {
-		return nil
+		if !upgraded {
+			return nil
+		}
+		e, err := newEngine(n.Config, "", nil)
+		if err != nil {
+			return err
+		}
+		return programs.Unpack(e.ProgramsDir())
 	}
 	exe, err := os.Executable()
 	if err != nil {

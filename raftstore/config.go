@@ -47,7 +47,7 @@ type Timing struct {
 	Election          time.Duration // 0: one second
 	Lease             time.Duration // 0: 700ms without a majority end a leadership
 	ReportInterval    time.Duration // 0: 500ms between a peer's reports to the leader
-	RoleTimeout       time.Duration // 0: 3s without a report cost a holder its role
+	RoleTimeout       time.Duration // 0: 2s without a report cost a holder its role
 	VoterTimeout      time.Duration // 0: 50s without a report make a voter count as dead
 	GracePeriod       time.Duration // 0: 10s for a new holder, or under a new leader, to begin reporting
 	LeaderlessTimeout time.Duration // 0: 5s without a leader fail what waits
@@ -77,6 +77,9 @@ type Config struct {
 	Log *slog.Logger
 	// Limits bound the history.
 	Limits fsm.Limits
+	// OnTrial reports whether this peer may yet go back to an older program. So long the mesh
+	// does not raise its feature level. Nil: never.
+	OnTrial func() bool
 	// Timing paces elections and reports.
 	Timing Timing
 	// SnapshotBytes of log make a snapshot; 0: 64 MiB.
@@ -110,7 +113,7 @@ func (c Config) withDefaults() (Config, error) {
 	t.Election = cmp.Or(t.Election, time.Second)
 	t.Lease = cmp.Or(t.Lease, 700*time.Millisecond)
 	t.ReportInterval = cmp.Or(t.ReportInterval, 500*time.Millisecond)
-	t.RoleTimeout = cmp.Or(t.RoleTimeout, 3*time.Second)
+	t.RoleTimeout = cmp.Or(t.RoleTimeout, 2*time.Second)
 	t.VoterTimeout = cmp.Or(t.VoterTimeout, 50*time.Second)
 	t.GracePeriod = cmp.Or(t.GracePeriod, 10*time.Second)
 	t.LeaderlessTimeout = cmp.Or(t.LeaderlessTimeout, 5*time.Second)

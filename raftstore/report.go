@@ -66,6 +66,9 @@ func (s *Store) sendReport(ctx context.Context, leader member.ServerID) {
 		FeatureLevel: s.cfg.Limits.FeatureLevel,
 		SyncTime:     s.disk.syncTimes.median(),
 	}
+	if s.cfg.OnTrial != nil && s.cfg.OnTrial() {
+		rep.FeatureLevel = min(rep.FeatureLevel, max(st.Level, 1)) // every program knows the first
+	}
 	var err error
 	if leader == s.cfg.ServerID {
 		_, err = s.handleReport(ctx, leader, rep)

@@ -130,7 +130,7 @@ func (s *Store) reconcileRoles(ctx context.Context, t *leaderTerm) {
 			return
 		case <-reports:
 		case <-members:
-		case <-time.After(s.cfg.Timing.ReportInterval):
+		case <-time.After(roles.NextLook(s.cfg.Timing.ReportInterval)):
 		}
 	}
 }

@@ -84,6 +84,17 @@ func (r Roles) Next() (fsm.Assign, bool) {
 	return r.spreadRoles(counts)
 }
 
+// NextLook returns the time until the next holder has been without progress for too long, at
+// most limit.
+func (r Roles) NextLook(limit time.Duration) time.Duration {
+	for _, h := range r.Holdings {
+		if left := h.LastProgress.Add(r.Timeout).Sub(r.Now); left > 0 {
+			limit = min(limit, left)
+		}
+	}
+	return limit
+}
+
 // currentHolding returns the present assignment of a role, the zero one if it has none.
 func (r Roles) currentHolding(name role.Name) Holding {
 	h := r.Holdings[name]
@@ -122,7 +133,9 @@ func (r Roles) isPresent(name member.Name) bool {
 	if i < 0 || r.Peers[i].Dead {
 		return false
 	}
-	return name == r.Leader || r.Now.Sub(laterTime(r.Peers[i].LastReport, r.TermStart)) < r.Timeout
+	// Half the time in a new term: peers report to a new leader at once, and its election has
+	// taken the other half.
+	return name == r.Leader || r.Now.Sub(r.Peers[i].LastReport) < r.Timeout || r.Now.Sub(r.TermStart) < r.Timeout/2
 }
 
 // chooseHolder returns the peer to hold a role: one that reports and does not

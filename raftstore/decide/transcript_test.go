@@ -50,7 +50,7 @@ func replay(t *testing.T, script []byte) []byte {
 // The leader's pace, as in the defaults of the store.
 const (
 	reportInterval = 500 * time.Millisecond
-	roleTimeout    = 3 * time.Second
+	roleTimeout    = 2 * time.Second
 	voterTimeout   = time.Minute
 	gracePeriod    = 10 * time.Second
 	commitIndex    = 1000

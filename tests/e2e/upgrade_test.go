@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"skein.dev/skein/api/status"
 )
@@ -38,6 +39,10 @@ func TestAnUpgradeLosesNoRequestAndNoContainer(t *testing.T) {
 	if got := version(t); got != before {
 		t.Fatalf("the peers run %s, want %s", got, before)
 	}
+	pause := filepath.Join(ofLab(t, peers[0]).Dir, "programs", "pause") // of the small programs, it is the only one that is another
+	if err := os.Remove(pause); err != nil {
+		t.Fatal(err)
+	}
 	checkAnswers := startAskers(t)
 	leads := leader(t)
 	var steps []struct{ Peer, Outcome string }
@@ -52,6 +57,10 @@ func TestAnUpgradeLosesNoRequestAndNoContainer(t *testing.T) {
 		t.Errorf("the peers run %s, want %s", got, after)
 	}
 	checkAnswers()
+	eventually(t, "the small programs are those of the new version", time.Minute, func() error {
+		_, err := os.Stat(pause)
+		return err
+	})
 }
 
 // version returns that of all peers, or all of them if they differ.

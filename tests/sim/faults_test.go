@@ -297,10 +297,16 @@ func TestNewFeaturesWaitForTheLastPeerWithAnOldProgram(t *testing.T) {
 			}
 			m.stopPeer(i)
 			p.featureLevel = after
+			p.onTrial.Store(i == 2)
 			m.startPeer(i)
 			m.put(t, i, "/k", fmt.Sprint(i))
 			m.waitForAgreement()
 		}
+		time.Sleep(time.Minute)
+		if got := levels(); slices.Max(got) != before {
+			t.Errorf("the last peer may still go back, and the mesh uses feature level %v", got)
+		}
+		m.peers[2].onTrial.Store(false)
 		m.waitUntil("all use what is new", func() bool { return slices.Equal(levels(), []uint32{after, after, after}) })
 		m.stopPeer(2)
 		m.peers[2].featureLevel = before

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -56,11 +57,12 @@ type peer struct {
 	drive          *simDisk
 	net            *network
 	cancel         context.CancelFunc
-	dead           bool   // as the mesh's members are told
-	leaving        bool   // likewise
-	dataLost       bool   // its store has ended because its data are wrong
-	withoutMembers bool   // it is told of no member: its records come with the log
-	featureLevel   uint32 // that its program understands; 0: this one's
+	dead           bool        // as the mesh's members are told
+	leaving        bool        // likewise
+	dataLost       bool        // its store has ended because its data are wrong
+	withoutMembers bool        // it is told of no member: its records come with the log
+	featureLevel   uint32      // that its program understands; 0: this one's
+	onTrial        atomic.Bool // it may go back to the program before
 }
 
 func newMesh(t *testing.T, seed uint64, n int) *mesh {
@@ -117,7 +119,7 @@ func (m *mesh) startPeer(i int) {
 	s, err := raftstore.Open(raftstore.Config{
 		ServerID: p.id, Name: p.name, Address: p.address, Bootstrap: p.founder, Storage: storage,
 		Raft: n.endpoint(p.address, ":raft"), PeerRPC: n.endpoint(p.address, ":link"),
-		SnapshotBytes: m.snapshotBytes, Limits: limits, Log: slog.New(g),
+		SnapshotBytes: m.snapshotBytes, Limits: limits, Log: slog.New(g), OnTrial: p.onTrial.Load,
 	})
 	if err != nil {
 		m.t.Fatalf("open %s: %v", p.id, err)

@@ -300,55 +300,73 @@ func TestLeavingPeerIsRemovedAndNoLongerHeard(t *testing.T) {
 // Roles are spread, move when their holder dies or hangs, and the old
 // holder's fence is worth nothing then.
 func TestRolesMoveFromTheDeadAndTheHung(t *testing.T) {
-	scenario(t, 3, 3, func(t *testing.T, m *mesh) {
-		t.Helper()
-		var hung atomic.Value // the name of the peer that hangs
-		hung.Store("")
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		for _, p := range m.peers {
-			go p.reportProgress(ctx, func() bool { return hung.Load() == string(p.name) })
-		}
-		holders := func() map[role.Name]string {
-			out := map[role.Name]string{}
-			for _, a := range m.peers[m.leader()].running().Assignments() {
-				out[a.Role] = a.Holder
-			}
-			return out
-		}
-		m.waitUntil("roles are spread", func() bool {
-			h := holders()
-			return h[role.Scheduler] != "" && h[role.Controllers] != "" && h[role.Scheduler] != h[role.Controllers]
-		})
-		time.Sleep(30 * time.Second)
-		before := holders()
-		fence := role.Fence{Role: role.Scheduler, Epoch: m.peers[m.leader()].running().Assignments()[1].Epoch}
-		hung.Store(before[role.Scheduler])
-		time.Sleep(4500 * time.Millisecond)
-		if holders()[role.Scheduler] == before[role.Scheduler] {
-			t.Fatal("the hung holder still has its role")
-		}
-		_, err := m.peers[0].running().Propose(t.Context(), store.Txn{
-			Ops: []store.Op{{Key: "/bind", Value: []byte("x")}}, Fence: &fence,
-		})
-		if !errors.Is(err, store.ErrFenced) {
-			t.Errorf("write of the old holder: %v", err)
-		}
-		hung.Store("")
-		for i, p := range m.peers {
-			if string(p.name) == holders()[role.Controllers] {
-				m.killPeer(i)
-				begun := time.Now()
-				m.waitUntil("the dead holder loses its role", func() bool {
-					return m.leader() >= 0 && holders()[role.Controllers] != string(p.name)
-				})
-				if took := time.Since(begun); took > 7*time.Second {
-					t.Errorf("the role of a dead holder moved after %v", took)
+	for _, loss := range []string{"hangs", "loses its power", "leads the store and loses its power"} {
+		t.Run("the holder "+loss, func(t *testing.T) {
+			scenario(t, 3, 3, func(t *testing.T, m *mesh) {
+				t.Helper()
+				var hung atomic.Value // the name of the peer that hangs
+				hung.Store("")
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				for _, p := range m.peers {
+					go p.reportProgress(ctx, func() bool { return hung.Load() == string(p.name) })
 				}
-				return
+				var worst time.Duration
+				for range 5 {
+					time.Sleep(45 * time.Second) // until all may have roles again
+					i := m.moveScheduler(loss == "leads the store and loses its power", &hung)
+					was := m.schedulerAssignment()
+					if loss == "hangs" {
+						hung.Store(was.Holder)
+					} else {
+						m.cutPower(i)
+					}
+					begun := time.Now()
+					m.waitUntil("another has the role", func() bool { return m.schedulerAssignment().Epoch > was.Epoch })
+					worst = max(worst, time.Since(begun))
+					_, err := m.peers[(i+1)%3].running().Propose(t.Context(), store.Txn{
+						Ops: []store.Op{{Key: "/bind", Value: []byte("x")}}, Fence: &role.Fence{Role: role.Scheduler, Epoch: was.Epoch},
+					})
+					if !errors.Is(err, store.ErrFenced) {
+						t.Errorf("write of the old holder: %v", err)
+					}
+					if hung.Store(""); m.peers[i].running() == nil {
+						m.startPeer(i)
+					}
+				}
+				if t.Logf("at worst after %v", worst); worst > 3*time.Second {
+					t.Errorf("the role moved after %v, want 3 s at most", worst)
+				}
+			})
+		})
+	}
+}
+
+// moveScheduler has holders of the scheduler hang until it is with the store's leader, or is
+// not, and returns who has it then.
+func (m *mesh) moveScheduler(toLeader bool, hung *atomic.Value) int {
+	for {
+		m.sleepRandom(2*time.Second, time.Second) // to any moment between two reports
+		was := m.schedulerAssignment()
+		if i := slices.IndexFunc(m.peers, func(p *peer) bool { return string(p.name) == was.Holder }); toLeader == (i == m.leader()) {
+			return i
+		}
+		hung.Store(was.Holder)
+		m.waitUntil("another has the role", func() bool { return m.schedulerAssignment().Epoch > was.Epoch })
+		hung.Store("")
+	}
+}
+
+// schedulerAssignment returns the assignment that the store's leader knows, none without a leader.
+func (m *mesh) schedulerAssignment() role.Assignment {
+	if l := m.leader(); l >= 0 {
+		for _, a := range m.peers[l].running().Assignments() {
+			if a.Role == role.Scheduler {
+				return a
 			}
 		}
-	})
+	}
+	return role.Assignment{}
 }
 
 // reportProgress does what a daemon does while its components hold roles.
