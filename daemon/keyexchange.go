@@ -32,8 +32,8 @@ type keyReply struct {
 const (
 	// keysWithin bounds the exchange with one peer.
 	keysWithin = 5 * time.Second
-	// maxKeyRequests is how many peers are answered at a time.
-	maxKeyRequests = 16
+	// maxKeyRequests is how many requests with one key from one address are answered at a time.
+	maxKeyRequests = 4
 	maxKeyRequest  = 1 << 10
 	maxKeyReply    = 1 << 20
 )
@@ -46,31 +46,59 @@ func (p *peer) serveKeys(ctx context.Context) error {
 	defer stop()
 	var all sync.WaitGroup
 	defer all.Wait()
-	slots := make(chan struct{}, maxKeyRequests)
+	var asking keyAskers
 	for {
 		conn, err := l.Accept()
 		if err != nil {
 			return nil // the port has been closed
 		}
-		select {
-		case slots <- struct{}{}:
-		default:
-			_ = conn.Close() // it asks again
-			continue
-		}
 		all.Go(func() {
-			defer func() { _ = conn.Close(); <-slots }()
-			if err := p.answerKeyRequest(ctx, conn); err != nil {
+			defer func() { _ = conn.Close() }()
+			if err := p.answerKeyRequest(ctx, conn, &asking); err != nil {
 				p.log.DebugContext(ctx, "keys were not delivered", "to", conn.RemoteAddr(), "err", err)
 			}
 		})
 	}
 }
 
-func (p *peer) answerKeyRequest(ctx context.Context, conn net.Conn) error {
+// keyAskers counts the requests for keys that are under way. Each key and address has room of its
+// own: else a thief could keep the peers from the keys that lock him out.
+type keyAskers struct {
+	mu    sync.Mutex // guards count
+	count map[keyAsker]int
+}
+
+type keyAsker struct {
+	fingerprint string
+	from        netip.Addr
+}
+
+// addRequests changes the count of who by n, and returns it.
+func (a *keyAskers) addRequests(who keyAsker, n int) int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.count == nil {
+		a.count = map[keyAsker]int{}
+	}
+	if a.count[who] += n; a.count[who] == 0 {
+		delete(a.count, who)
+	}
+	return a.count[who]
+}
+
+func (p *peer) answerKeyRequest(ctx context.Context, conn net.Conn, asking *keyAskers) error {
 	far, ok := conn.(*link.Conn)
 	if !ok {
 		return fmt.Errorf("a link is a %T", conn)
+	}
+	from, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
+	who := keyAsker{far.Remote().Fingerprint, from.Addr()}
+	if !p.membership.hasKey(far.Remote()) && p.store.Local().Get(knownPeerKeys+who.fingerprint) == nil {
+		return errUnknownPeer // anybody can make a key
+	}
+	defer asking.addRequests(who, -1)
+	if asking.addRequests(who, 1) > maxKeyRequests {
+		return errors.New("it asks too much at a time")
 	}
 	if err := conn.SetDeadline(time.Now().Add(keysWithin)); err != nil {
 		return fmt.Errorf("set deadline: %w", err)
@@ -79,7 +107,6 @@ func (p *peer) answerKeyRequest(ctx context.Context, conn net.Conn) error {
 	if err := json.NewDecoder(io.LimitReader(conn, maxKeyRequest)).Decode(&req); err != nil {
 		return fmt.Errorf("read request for keys: %w", err)
 	}
-	from, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
 	reply, err := p.chooseKeyReply(ctx, req, far.Remote(), from.Addr())
 	if err != nil {
 		return err
@@ -148,9 +175,9 @@ func mayGetKeys(r *identity.RotationRecord, to link.Remote, from netip.Addr) boo
 }
 
 // askForKeys asks the other peers, as they were last known, for keys that are further than
-// this one's, and returns the furthest. removed says that one of them knows that this peer
+// those that have describes, and returns the furthest. removed says that one of them knows that this peer
 // was removed.
-func (p *peer) askForKeys(ctx context.Context, within time.Duration) (furthest *identity.Keyring, removed bool, err error) {
+func (p *peer) askForKeys(ctx context.Context, have keyRequest, within time.Duration) (furthest *identity.Keyring, removed bool, err error) {
 	p.recordMu.Lock()
 	others := slices.Clone(p.record.Seeds)
 	p.recordMu.Unlock()
@@ -163,7 +190,7 @@ func (p *peer) askForKeys(ctx context.Context, within time.Duration) (furthest *
 	replies := make(chan result, len(others))
 	for _, other := range others {
 		go func() {
-			reply, err := p.askPeerForKeys(ctx, other)
+			reply, err := p.askPeerForKeys(ctx, other, have)
 			replies <- result{reply, err}
 		}()
 	}
@@ -196,7 +223,7 @@ func describeKeys(k *identity.Keyring) keyRequest {
 // errOtherKey says that a peer has another key than it had when this one last knew it.
 var errOtherKey = errors.New("the peer there has another key than it had")
 
-func (p *peer) askPeerForKeys(ctx context.Context, other identity.PeerAddress) (reply keyReply, err error) {
+func (p *peer) askPeerForKeys(ctx context.Context, other identity.PeerAddress, have keyRequest) (reply keyReply, err error) {
 	creds := p.linkCredentials()
 	creds.Authorize = func(r link.Remote) error {
 		if r.Fingerprint != other.Fingerprint {
@@ -219,7 +246,7 @@ func (p *peer) askPeerForKeys(ctx context.Context, other identity.PeerAddress) (
 	if err := conn.SetDeadline(time.Now().Add(keysWithin)); err != nil {
 		return reply, fmt.Errorf("set deadline: %w", err)
 	}
-	if err := json.NewEncoder(conn).Encode(describeKeys(p.keyring.Load())); err != nil {
+	if err := json.NewEncoder(conn).Encode(have); err != nil {
 		return reply, fmt.Errorf("ask %s for keys: %w", other.Name, err)
 	}
 	if err := json.NewDecoder(io.LimitReader(conn, maxKeyReply)).Decode(&reply); err != nil {

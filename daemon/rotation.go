@@ -93,7 +93,7 @@ func (p *peer) followRotation(ctx context.Context) error {
 	watching.Go(func() { p.signalChanges(ctx, rotationKeys, changed) })
 	for {
 		others, leader := p.pool.Changed(), p.store.LeaderChanged()
-		underWay, err := p.stepRotation(ctx)
+		r, err := p.stepRotation(ctx)
 		if errors.Is(err, errKeysReplaced) {
 			return err
 		}
@@ -102,8 +102,8 @@ func (p *peer) followRotation(ctx context.Context) error {
 		case err != nil && ctx.Err() == nil:
 			p.log.WarnContext(ctx, "the keys are not replaced yet, trying again", "err", err)
 			again = time.After(rotationRetry)
-		case underWay:
-			again = time.After(rotationCheck)
+		case r != nil:
+			again = time.After(r.NextLook(time.Now(), rotationCheck))
 		default:
 			others, leader = nil, nil
 		}
@@ -149,24 +149,24 @@ func (p *peer) signalChanges(ctx context.Context, prefix string, changed chan<- 
 	}
 }
 
-// stepRotation does what is to be done now, and reports whether a rotation is under way.
-func (p *peer) stepRotation(ctx context.Context) (underWay bool, err error) {
+// stepRotation does what is to be done now, and returns the rotation if one is under way.
+func (p *peer) stepRotation(ctx context.Context) (underWay *identity.RotationRecord, err error) {
 	r, err := readRotation(p.store.Local())
 	if err != nil || r == nil {
-		return false, err
+		return nil, err
 	}
 	if did := readProgress(p.store.Local(), r, p.record.Name); !did.Reached(r.Step) {
 		if err := p.doRotationStep(ctx, r); err != nil {
-			return true, fmt.Errorf("step %s: %w", r.Step, err)
+			return r, fmt.Errorf("step %s: %w", r.Step, err)
 		}
 	}
 	if r.Step == identity.StepDone {
-		return false, nil
+		return underWay, nil
 	}
 	if p.store.Status().Leader == p.store.ServerID() {
-		return true, p.advanceRotation(ctx)
+		return r, p.advanceRotation(ctx)
 	}
-	return true, nil
+	return r, nil
 }
 
 // doRotationStep takes this peer's keys to the step of r, and says so to the others. It can be
@@ -207,7 +207,8 @@ func (p *peer) findNextKeys(ctx context.Context, k *identity.Keyring, r *identit
 	if k.Rotation != nil && k.Rotation.Next.ID() == r.Keys {
 		return k.Rotation.Next, nil
 	}
-	other, _, err := p.askForKeys(ctx, keysWithin)
+	// Next keys that it has are of a rotation that never began, and do not count.
+	other, _, err := p.askForKeys(ctx, keyRequest{Generation: k.Generation}, keysWithin)
 	switch {
 	case other == nil && err != nil:
 		return nil, err
@@ -285,7 +286,7 @@ func (p *peer) isNewKey(c *x509.Certificate) bool {
 // has use put them in force. It reports whether the mesh has removed this peer. Without an
 // answer it does nothing: the others may be lost.
 func (p *peer) catchUpKeys(ctx context.Context, use func(context.Context, *identity.Keyring) error) (removed bool, err error) {
-	other, removed, err := p.askForKeys(ctx, recoveredWithin)
+	other, removed, err := p.askForKeys(ctx, describeKeys(p.keyring.Load()), recoveredWithin)
 	if other == nil {
 		if errors.Is(err, errOtherKey) && !removed {
 			p.log.WarnContext(ctx, "other peers have keys that this one does not know: after a theft all keys were made new without it, or those machines have joined anew; "+

@@ -300,3 +300,67 @@ func TestAfterATheftAPeerThatDoesNotAnswerMustGoFirst(t *testing.T) {
 		t.Errorf("got %v, want what to do about the second peer", err)
 	}
 }
+
+// The peer had written its keys to the disk, and died before the mesh heard of them.
+func TestKeysOfARotationThatNeverBeganHoldUpNoOther(t *testing.T) {
+	first, second := apiOnly(t, "first"), apiOnly(t, "second")
+	first.run(found)
+	second.join(first)
+	first.eventually("two peers", func() bool { return len(first.status().Peers) == 2 && first.status().Healthy })
+	second.stop()
+	dir := identity.Dir(filepath.Join(second.config.DataDir, "keys"))
+	k, err := dir.Load()
+	if err != nil {
+		t.Fatal(err)
+	}
+	next, err := k.NewNext(time.Now())
+	if err == nil {
+		_, err = dir.Rotate(k, identity.Rotation{Step: identity.StepTrust, Next: next})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	second.serve()
+	first.eventually("it is back", func() bool { return first.status().Healthy })
+	if _, err := first.rotate("POST", false); err != nil {
+		t.Fatal(err)
+	}
+	first.followRotation(identity.StepSign)
+}
+
+// Peers that ask for keys would find no room beside those that say nothing.
+func TestStrangersKeepNoPeerFromTheKeys(t *testing.T) {
+	first := apiOnly(t, "first")
+	first.run(found)
+	first.eventually("a peer on record", func() bool { return first.status().Healthy })
+	s := first.robDisk()
+	own, err := s.keys.Pair(identity.UsePeer)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ring, err := identity.NewKeyring(time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	machine := identity.Machine{Name: "x", ServerID: "any", Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}}
+	for range 20 {
+		pair, err := ring.Issue(identity.UsePeer, machine, time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c, err := s.connect(first, link.Keys, pair); err == nil {
+			t.Cleanup(func() { _ = c.Close() })
+		}
+	}
+	c, err := s.connect(first, link.Keys, own)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = c.Close() }()
+	if _, err = c.Write([]byte(`{"generation":0}` + "\n")); err == nil {
+		err = json.NewDecoder(c).Decode(&struct{}{})
+	}
+	if err != nil {
+		t.Errorf("a peer on record gets no reply: %v", err)
+	}
+}

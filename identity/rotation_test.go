@@ -51,6 +51,19 @@ func TestARotationAdvancesWhenAllPeersHaveFollowed(t *testing.T) {
 	}
 }
 
+// The worker may be the thief's, and in a quiet mesh nothing else has the leader look.
+func TestAWorkerThatDoesNotFollowHoldsUpNoRotationAfterATheft(t *testing.T) {
+	begun := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	r, now := identity.RotationRecord{Step: identity.StepTrust, Theft: true, Since: begun, Until: begun}, begun
+	for r.Step != identity.StepDone {
+		now = now.Add(r.NextLook(now, time.Hour))
+		r, _ = r.Advance([]identity.Follower{{Name: "w", Worker: true}}, now.Truncate(time.Second))
+	}
+	if took := now.Sub(begun); took > 2*time.Minute {
+		t.Errorf("the stolen keys were good for %v", took)
+	}
+}
+
 func TestAWorkerIsLetInAtEachStepAndSeesIt(t *testing.T) {
 	k, dir, b, own := joinWorker(t)
 	next, err := k.NewNext(time.Now())

@@ -64,3 +64,13 @@ func (r RotationRecord) Advance(peers []Follower, now time.Time) (next RotationR
 	r.Step, r.Since = r.Step.Next(), now
 	return r, nil
 }
+
+// NextLook returns how long [RotationRecord.Advance] need not be asked again while no peer
+// changes, at most limit.
+func (r RotationRecord) NextLook(now time.Time, limit time.Duration) time.Duration {
+	// A second more: it is asked with times that are cut to seconds.
+	if left := r.Since.Add(workerGrace + time.Second).Sub(now); r.Theft && left > 0 {
+		return min(left, limit)
+	}
+	return limit
+}
