@@ -411,24 +411,31 @@ func refuseName(name string) error {
 // checkName has decided about that one, which is among known: of machines with
 // one name that join at the same time one is admitted.
 func (s *joinServer) writePeer(ctx context.Context, p *v1alpha1.Peer, known []v1alpha1.Peer) error {
-	_, err := s.peers.Create(ctx, p, metav1.CreateOptions{})
-	if apierrors.IsAlreadyExists(err) {
-		var old *v1alpha1.Peer
-		if old, err = s.peers.Get(ctx, p.Name, metav1.GetOptions{}); err == nil {
-			judged := old.Spec.ServerID == p.Spec.ServerID || slices.ContainsFunc(known, func(k v1alpha1.Peer) bool {
-				return k.Name == old.Name && k.Spec.ServerID == old.Spec.ServerID
-			})
-			if !judged {
-				return refuseName(p.Name)
-			}
-			p.ResourceVersion = old.ResourceVersion
-			if err := noteSpecBefore(p, old); err != nil {
-				return err
-			}
-			_, err = s.peers.Update(ctx, p, metav1.UpdateOptions{})
+	// One that is on record asks again at no cost. Were its record made anew, it could outrun its removal.
+	if !slices.ContainsFunc(known, func(k v1alpha1.Peer) bool { return k.Spec.Fingerprint == p.Spec.Fingerprint && k.Name == p.Name }) {
+		_, err := s.peers.Create(ctx, p, metav1.CreateOptions{})
+		if err == nil {
+			return nil
+		}
+		if !apierrors.IsAlreadyExists(err) {
+			return fmt.Errorf("record peer %s: %w", p.Name, err)
 		}
 	}
+	old, err := s.peers.Get(ctx, p.Name, metav1.GetOptions{})
 	if err != nil {
+		return fmt.Errorf("record peer %s: %w", p.Name, err)
+	}
+	judged := old.Spec.ServerID == p.Spec.ServerID || slices.ContainsFunc(known, func(k v1alpha1.Peer) bool {
+		return k.Name == old.Name && k.Spec.ServerID == old.Spec.ServerID
+	})
+	if !judged {
+		return refuseName(p.Name)
+	}
+	p.UID, p.ResourceVersion = old.UID, old.ResourceVersion
+	if err := noteSpecBefore(p, old); err != nil {
+		return err
+	}
+	if _, err := s.peers.Update(ctx, p, metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("record peer %s: %w", p.Name, err)
 	}
 	return nil

@@ -90,8 +90,18 @@ func TestATokenAdmitsWhatItWasMadeFor(t *testing.T) {
 	if w := askFrom(t, "192.0.2.9", s, token, worker); w.Code != http.StatusOK {
 		t.Errorf("one whose reply was lost: %d %s", w.Code, w.Body)
 	}
+	by, err := s.checkAdmission(t.Context(), worker, token, "192.0.2.9:1", known)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.signWorker(worker.Name, worker.ServerID, "10.96.0.1", worker.Requests[identity.UseWorker]); err == nil {
+		t.Error("one that comes from the address of the API's Service gets a certificate for it")
+	}
 	if err := s.peers.Delete(t.Context(), "worker", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
+	}
+	if _, err := s.admitWorker(t.Context(), worker, by, token.ID, known); err == nil {
+		t.Error("one that was removed while it asked again is on record anew")
 	}
 	if w := askFrom(t, "192.0.2.9", s, token, worker); w.Code != http.StatusUnauthorized {
 		t.Errorf("one that was removed comes back with its token: %d %s", w.Code, w.Body)

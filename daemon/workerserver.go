@@ -434,6 +434,9 @@ func (s *joinServer) signWorker(name member.Name, id member.ServerID, from strin
 	if err != nil {
 		return nil, fmt.Errorf("read the worker's address: %w", err)
 	}
+	if slices.ContainsFunc(s.settings.ServiceCIDRs, func(r netip.Prefix) bool { return r.Contains(at.Unmap()) }) {
+		return nil, &refusal{code: http.StatusForbidden, message: fmt.Sprintf("worker %s comes from %s, which is an address of Services", name, at)}
+	}
 	b, err := s.keyring.Load().SignWorker(identity.Machine{Name: name, ServerID: id, Addresses: []netip.Addr{at.Unmap()}}, request, time.Now())
 	if err != nil {
 		return nil, &refusal{code: http.StatusBadRequest, message: err.Error()}
