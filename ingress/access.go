@@ -7,6 +7,9 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/tg123/go-htpasswd"
@@ -20,7 +23,9 @@ import (
 type doorkeeper struct {
 	secrets corelisters.SecretLister
 
-	mu    sync.Mutex // held while a password is compared, which is made to be slow: one at a time; guards the field below
+	comparing sync.Mutex // held while a password is compared, which is made to be slow: one at a time
+
+	mu    sync.Mutex // guards the field below
 	known map[string]*userList
 }
 
@@ -28,7 +33,7 @@ type doorkeeper struct {
 type userList struct {
 	version string
 	users   *htpasswd.File
-	passed  map[[sha256.Size]byte]bool // names with passwords that were right
+	passed  sync.Map // has the SHA-256 of names with passwords that were right
 }
 
 // letIn reports whether the request may pass. If not it has been answered.
@@ -63,30 +68,60 @@ func (k *doorkeeper) letIn(w http.ResponseWriter, r *http.Request, a route.Acces
 	return asked
 }
 
+// Bounds of the time that one password takes, a second or so: tenants choose the hashes, and
+// strangers the passwords, and those of all Ingresses wait meanwhile.
+const (
+	maxPassword   = 256 // bytes
+	maxBcryptCost = 14
+	maxSHARounds  = 1_000_000
+)
+
 func (k *doorkeeper) checkPassword(secret *corev1.Secret, usersAreKeys bool, name, password string) (bool, error) {
+	list, err := k.findUsers(secret, usersAreKeys)
+	if err != nil || len(password) > maxPassword {
+		return false, err
+	}
+	sum := sha256.Sum256([]byte(name + "\x00" + password))
+	if _, ok := list.passed.Load(sum); ok {
+		return true, nil
+	}
+	k.comparing.Lock()
+	defer k.comparing.Unlock()
+	if !list.users.Match(name, password) {
+		return false, nil
+	}
+	list.passed.Store(sum, true)
+	return true, nil
+}
+
+// findUsers returns the users of a Secret, which it reads once for each version.
+func (k *doorkeeper) findUsers(secret *corev1.Secret, usersAreKeys bool) (*userList, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	key := fmt.Sprint(secret.Namespace, "/", secret.Name, " ", usersAreKeys)
-	list := k.known[key]
-	if list == nil || list.version != secret.ResourceVersion {
-		users, err := readUsers(secret, usersAreKeys)
-		if err != nil {
-			return false, err
-		}
-		list = &userList{version: secret.ResourceVersion, users: users, passed: map[[sha256.Size]byte]bool{}}
-		if k.known == nil {
-			k.known = map[string]*userList{}
-		}
-		k.known[key] = list
+	if list := k.known[key]; list != nil && list.version == secret.ResourceVersion {
+		return list, nil
 	}
-	sum := sha256.Sum256([]byte(name + "\x00" + password))
-	if !list.passed[sum] {
-		if !list.users.Match(name, password) {
-			return false, nil
-		}
-		list.passed[sum] = true
+	users, err := readUsers(secret, usersAreKeys)
+	if err != nil {
+		return nil, err
 	}
-	return true, nil
+	if k.known == nil {
+		k.known = map[string]*userList{}
+	}
+	k.known[key] = &userList{version: secret.ResourceVersion, users: users}
+	return k.known[key], nil
+}
+
+// isTooCostly reports whether a hash asks for more work than is done for one password.
+func isTooCostly(hash string) bool {
+	f := strings.Split(hash, "$") // "", the kind, its cost, ...
+	if len(f) < 4 {
+		return false
+	}
+	rounds, isSHA := strings.CutPrefix(f[2], "rounds=")
+	n, _ := strconv.ParseUint(strings.TrimPrefix(rounds, "+"), 10, 64) // 0 if it is no number, the highest if it is too long a one
+	return isSHA && n > maxSHARounds || strings.HasPrefix(f[1], "2") && n > maxBcryptCost
 }
 
 // readUsers reads a Secret in one of the forms that ingress-nginx has for them.
@@ -101,10 +136,19 @@ func readUsers(secret *corev1.Secret, usersAreKeys bool) (*htpasswd.File, error)
 	if !has {
 		return nil, errors.New(`the Secret with its users has no key "auth"`)
 	}
+	costly := false
+	noteCost := func(hash string) (_ htpasswd.EncodedPasswd, _ error) { // it leaves the hash to the next
+		costly = costly || isTooCostly(hash)
+		return nil, nil
+	}
 	// Without the last one: it takes what it does not know for the password itself.
-	users, err := htpasswd.NewFromReader(bytes.NewReader(text), htpasswd.DefaultSystems[:len(htpasswd.DefaultSystems)-1], nil)
+	known := slices.Concat([]htpasswd.PasswdParser{noteCost}, htpasswd.DefaultSystems[:len(htpasswd.DefaultSystems)-1])
+	users, err := htpasswd.NewFromReader(bytes.NewReader(text), known, nil)
 	if err != nil {
 		return nil, fmt.Errorf("read users: %w", err)
+	}
+	if costly {
+		return nil, fmt.Errorf("a password's hash costs too much: at most %d with bcrypt, %d rounds with SHA", maxBcryptCost, maxSHARounds)
 	}
 	return users, nil
 }

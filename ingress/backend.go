@@ -58,7 +58,9 @@ type transports struct {
 func newBackends(services serviceSource, machines *deadMachines, isInside func(netip.Addr) bool, tell tellFunc) *backends {
 	dialer := net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second}
 	outside := dialer
-	outside.Control = func(_, address string, _ syscall.RawConn) error { return checkOutside(address, isInside) }
+	outside.Control = func(_, address string, _ syscall.RawConn) error {
+		return checkOutside(address, func(a netip.Addr) bool { return isInside(a) || services.hasExternalAddress(a) })
+	}
 	return &backends{services: services, machines: machines, pods: newTransports(&dialer), outside: newTransports(&outside), tell: tell}
 }
 

@@ -38,6 +38,20 @@ func checkOutside(address string, isInside func(netip.Addr) bool) error {
 	return nil
 }
 
+// hasExternalAddress reports whether a Service has a for clients outside of the cluster. The
+// machine's own kernel would lead a connection there to the pods.
+func (s serviceSource) hasExternalAddress(a netip.Addr) bool {
+	is := func(text string) bool {
+		b, err := netip.ParseAddr(text)
+		return err == nil && b.Unmap() == a
+	}
+	all, _ := s.services.List(labels.Everything()) // an informer's lister does not fail
+	return slices.ContainsFunc(all, func(svc *corev1.Service) bool {
+		return slices.ContainsFunc(svc.Spec.ExternalIPs, is) ||
+			slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool { return is(i.IP) })
+	})
+}
+
 // findEndpoints returns where a rule leads, and whether that is outside of the cluster.
 func (s serviceSource) findEndpoints(r *route.Rule) (all []endpoint, outside bool, err error) {
 	svc, err := s.services.Services(r.Service.Namespace).Get(r.Service.Name)

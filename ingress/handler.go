@@ -40,6 +40,10 @@ func newHandler(to http.RoundTripper, secrets corelisters.SecretLister, metrics 
 
 // ServeHTTP implements http.Handler.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Opaque != "" { // as "x:http://host/path": rules would see no path, and the pod that one
+		http.Error(w, "the request's target is no path", http.StatusBadRequest)
+		return
+	}
 	host := nameHost(r.Host)
 	rule := h.table.Load().Find(host, r.URL.Path)
 	if rule == nil {

@@ -301,6 +301,14 @@ func TestAnExternalNameLeadsToNoAddressOfTheCluster(t *testing.T) {
 		t.Skip("this machine has no address but the loopback")
 	}
 	m.becomes(t, "http://outside.example/", 200, "outside.example/ body for 127.0.0.1 upgrade=")
+	// The kernel would lead it to the pods of the Service, past their NetworkPolicies.
+	for _, theirs := range []*corev1.Service{
+		{Spec: corev1.ServiceSpec{ExternalIPs: []string{outside}}},
+		{Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: outside}}}}},
+	} {
+		theirs.Namespace, theirs.Name = "other", "theirs"
+		startMachine(t, append(objects, theirs)...).becomes(t, "http://outside.example/", http.StatusBadGateway, http.StatusText(http.StatusBadGateway))
+	}
 }
 
 func TestHostsHaveTheCertificatesOfTheirIngress(t *testing.T) {

@@ -153,6 +153,9 @@ func TestAnIngressLetsInOnlyWhomItWants(t *testing.T) {
 	users := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "users"}, Data: map[string][]byte{
 		"auth": []byte("ann:$apr1$x1$uhX2KgV9yqWOmMPdsf3lT1\nbob:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n"), // both "password"
 	}}
+	costly := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "costly"}, Data: map[string][]byte{
+		"auth": []byte("ann:$2y$15$" + strings.Repeat("a", 53) + "\n"), // each step doubles the time, up to days
+	}}
 	m := startMachine(t, append(newPods("web", startPod(t)), users,
 		annotated("open"),
 		annotated("near", "whitelist-source-range", "127.0.0.0/8, ::1"),
@@ -160,6 +163,7 @@ func TestAnIngressLetsInOnlyWhomItWants(t *testing.T) {
 		annotated("odd", "whitelist-source-range", "everybody"),
 		annotated("not", "denylist-source-range", "127.0.0.1"),
 		annotated("password", "auth-type", "basic", "auth-secret", "users", "auth-realm", "Staff"),
+		annotated("costly", "auth-type", "basic", "auth-secret", "costly"), costly,
 		annotated("nobody", "auth-type", "basic", "auth-secret", "missing"),
 		annotated("foreign", "auth-type", "basic", "auth-secret", "other/users"),
 		annotated("outside", "auth-url", "http://sso.example/auth"),
@@ -178,6 +182,13 @@ func TestAnIngressLetsInOnlyWhomItWants(t *testing.T) {
 		if code, text := m.ask(t, "http://password.example/", func(r *http.Request) { r.SetBasicAuth(name, password) }); code != want {
 			t.Errorf("%s: %d %s, want %d", who, code, text, want)
 		}
+	}
+	if code, text := m.ask(t, "http://costly.example/", func(r *http.Request) { r.SetBasicAuth("ann", "x") }); code != http.StatusServiceUnavailable {
+		t.Errorf("a hash that would keep all other passwords waiting: %d %s, want 503", code, text)
+	}
+	// It has no path by which a rule could be chosen, and the pod would find one in it.
+	if code, text := m.ask(t, "http://open.example/", func(r *http.Request) { r.URL.Opaque = "x:http://password.example/admin" }); code != http.StatusBadRequest {
+		t.Errorf("a target that is no path: %d %s, want 400", code, text)
 	}
 }
 
