@@ -57,6 +57,7 @@ type Enforcer struct {
 
 	dirty    *component.Dirty[change]
 	enabled  atomic.Bool   // there are policies: pods and namespaces matter
+	closing  atomic.Bool   // addresses of pods that are gone are closed: any new pod may get one
 	ready    chan struct{} // closed once the informers have synced
 	readied  sync.Once
 	starting chan request
@@ -125,7 +126,7 @@ func (e *Enforcer) Isolate(ctx context.Context, pod *corev1.Pod) error {
 	case <-ctx.Done():
 		return fmt.Errorf("wait for the network policies: %w", ctx.Err())
 	}
-	if of, err := e.policies.NetworkPolicies(pod.Namespace).List(labels.Everything()); err == nil && len(of) == 0 || pod.Spec.HostNetwork {
+	if of, err := e.policies.NetworkPolicies(pod.Namespace).List(labels.Everything()); err == nil && len(of) == 0 && !e.closing.Load() || pod.Spec.HostNetwork {
 		return nil
 	}
 	r := request{pod, make(chan error, 1)}
@@ -191,6 +192,7 @@ type loop struct {
 	*Enforcer
 	index     *render.Index // nil while there are no policies
 	unwritten bool          // the kernel may have other rules than the index
+	gone      closedAddresses
 	// announced are pods whose addresses are not in the API yet, as the kubelet has them.
 	announced map[types.NamespacedName]*corev1.Pod
 }
@@ -200,10 +202,10 @@ type loop struct {
 // be newer than the replica.
 func (l *loop) syncPods(ctx context.Context) time.Duration {
 	l.readChanges()
-	if !l.unwritten {
-		return 0
+	if at := l.gone.nextOpening(); !at.IsZero() && !time.Now().Before(at) {
+		l.unwritten = true
 	}
-	if verified := l.cfg.Kit.ReplicaVerified; verified != nil && !verified() {
+	if verified := l.cfg.Kit.ReplicaVerified; l.unwritten && verified != nil && !verified() {
 		return unverifiedPoll
 	}
 	if err := l.writeRules(ctx); err != nil {
@@ -211,6 +213,9 @@ func (l *loop) syncPods(ctx context.Context) time.Duration {
 			l.log.WarnContext(ctx, "writing the rules of network policies failed", "err", err, "retryAfter", retryAfter)
 		}
 		return retryAfter
+	}
+	if at := l.gone.nextOpening(); !at.IsZero() {
+		return max(time.Until(at), time.Millisecond)
 	}
 	return 0
 }
@@ -224,7 +229,11 @@ func (l *loop) writeRules(ctx context.Context) error {
 	var rules filter.Ruleset
 	if l.index != nil {
 		rules = l.index.Rules()
+		l.gone.extendRules(rules, l.index, time.Now())
+	} else {
+		l.gone = closedAddresses{}
 	}
+	l.closing.Store(len(l.gone.closed) > 0)
 	if err := l.cfg.Kernel.Apply(ctx, rules); err != nil {
 		return fmt.Errorf("write the rules of network policies: %w", err)
 	}

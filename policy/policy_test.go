@@ -148,6 +148,38 @@ func TestAPodWaitsForItsRulesBeforeItRuns(t *testing.T) {
 	})
 }
 
+// The containers of a pod that is deleted by force run on for some seconds.
+func TestTheAddressOfADeletedPodStaysClosedForAWhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := startMachine(t, newPolicy(), newPod("db", "10.0.0.7"), newPod("web", "10.0.0.8"))
+		expect := func(when string, want ...string) {
+			t.Helper()
+			if got := m.kernel.isolated(); !slices.Equal(got, want) {
+				t.Errorf("%s isolated are %v, want %v", when, got, want)
+			}
+		}
+		for _, name := range []string{"db", "web"} {
+			if err := m.client.CoreV1().Pods("ns").Delete(t.Context(), name, metav1.DeleteOptions{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		free := newPod("free", "")
+		free.Namespace = "open"
+		if _, err := m.client.CoreV1().Pods("open").Create(t.Context(), free, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		expect("after the deletion", "10.0.0.7", "10.0.0.8")
+		free.Status.PodIPs = []corev1.PodIP{{IP: "10.0.0.8"}}
+		if err := m.Isolate(t.Context(), free); err != nil {
+			t.Fatal(err)
+		}
+		expect("when another pod has one of the addresses", "10.0.0.7")
+		time.Sleep(time.Minute)
+		expect("in the end")
+	})
+}
+
 func TestNothingIsWrittenWhileThereAreNoPolicies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startMachine(t, newPod("db", "10.0.0.7"))

@@ -174,6 +174,29 @@ func (x *Index) Rules() filter.Ruleset {
 	return out
 }
 
+// HasAddress reports whether a pod has the address.
+func (x *Index) HasAddress(a netip.Addr) bool {
+	for _, p := range x.pods {
+		if slices.Contains(p.addresses, a) {
+			return true
+		}
+	}
+	return false
+}
+
+// CloseDirections returns the isolation that allows nothing in the directions in which i
+// does not allow all.
+func CloseDirections(i filter.Isolation) (closed filter.Isolation) {
+	none := &filter.Chain{Name: hashText("[]")} // as makeChain names one without rules
+	if i.Ingress != nil {
+		closed.Ingress = none
+	}
+	if i.Egress != nil {
+		closed.Egress = none
+	}
+	return closed
+}
+
 // isolatePod returns what the policies of the pod's namespace make of it: with one that
 // selects it for a direction, all is forbidden there but what any of them allows.
 func (x *Index) isolatePod(namespace string, p *pod) *filter.Isolation {
