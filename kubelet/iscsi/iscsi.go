@@ -10,8 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
-	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -88,19 +88,46 @@ func (i *Initiator) Attach(ctx context.Context, pod types.UID, volume string, d 
 	}
 	i.targets.LockKey(d.IQN)
 	defer func() { _ = i.targets.UnlockKey(d.IQN) }() // it is locked
-	sessions, err := i.findSessions(d.IQN)
+	sessions, err := i.findSessionsOf(&d)
 	if err != nil {
 		return "", err
 	}
 	path := i.pathOfUse(pod, volume)
-	if _, err := os.Lstat(path); err == nil { // a repeated call
-		if device, isWhole := i.findDevice(&d, sessions); isWhole {
-			return device, nil
-		}
-	}
-	if err := i.recordUse(path, volume, &d, sessions); err != nil {
+	repeated, err := i.checkLogin(path, &d)
+	if err != nil {
 		return "", err
 	}
+	if device, isWhole := i.findDevice(&d, sessions); repeated && isWhole {
+		return device, nil
+	}
+	u, err := i.planUse(volume, &d, sessions)
+	if err != nil {
+		return "", err
+	}
+	if repeated {
+		u.Login = hashLogin(&d)
+	}
+	if err := writeUse(path, u); err != nil {
+		return "", err
+	}
+	u.Login = hashLogin(&d)
+	device, err := i.connectDisk(ctx, volume, d, sessions)
+	if err != nil {
+		return "", err
+	}
+	return device, writeUse(path, u)
+}
+
+// findSessionsOf returns the sessions with the disk's own portals. Whoever has a server can give
+// it the name of another's target.
+func (i *Initiator) findSessionsOf(d *Disk) (map[string]session, error) {
+	sessions, err := i.findSessions(d.IQN)
+	maps.DeleteFunc(sessions, func(portal string, _ session) bool { return !slices.Contains(d.Portals, portal) })
+	return sessions, err
+}
+
+// connectDisk logs in where there is no session yet, and returns the disk's device.
+func (i *Initiator) connectDisk(ctx context.Context, volume string, d Disk, sessions map[string]session) (string, error) {
 	if d.InitiatorName != "" {
 		name := ownInterface(d.Portals[0], volume)
 		if err := cloneInterface(ctx, d.Interface, name, d.InitiatorName); err != nil {
@@ -116,7 +143,8 @@ func (i *Initiator) Attach(ctx context.Context, pod types.UID, volume string, d 
 			}
 		}
 	}
-	if sessions, err = i.findSessions(d.IQN); err != nil {
+	sessions, err := i.findSessionsOf(&d)
+	if err != nil {
 		return "", err
 	}
 	for _, portal := range d.Portals {

@@ -98,9 +98,10 @@ func (m *machine) detach(t *testing.T, pod types.UID) {
 
 func TestASessionLastsAsLongAsItsPods(t *testing.T) {
 	m := newMachine(t)
-	m.attach(t, "a", iscsi.Disk{Portals: []string{"10.0.0.1"}, LUN: 0, SessionCHAP: true, Secret: map[string][]byte{
+	secret := map[string][]byte{
 		"node.session.auth.username": []byte("skein"), "node.session.auth.password": []byte("secret"), "discovery.sendtargets.auth.username": []byte("unused"),
-	}}, "/dev/test00")
+	}
+	m.attach(t, "a", iscsi.Disk{Portals: []string{"10.0.0.1"}, LUN: 0, SessionCHAP: true, Secret: secret}, "/dev/test00")
 	want := `-m discoverydb -t sendtargets -p 10.0.0.1:3260 -I default -o new
 -m discoverydb -t sendtargets -p 10.0.0.1:3260 -I default --discover
 -m node -p 10.0.0.1:3260 -T TARGET -I default -o update -n node.session.scan -v manual
@@ -113,8 +114,8 @@ func TestASessionLastsAsLongAsItsPods(t *testing.T) {
 	if got := strings.ReplaceAll(m.commands(t), target, "TARGET"); got != want {
 		t.Errorf("asked for\n%swant\n%s", got, want)
 	}
-	m.attach(t, "a", iscsi.Disk{Portals: []string{first}, LUN: 0}, "/dev/test00") // the kubelet does so again and again
-	m.attach(t, "b", iscsi.Disk{Portals: []string{first}, LUN: 1}, "/dev/test01")
+	m.attach(t, "a", iscsi.Disk{Portals: []string{first}, LUN: 0, SessionCHAP: true, Secret: secret}, "/dev/test00") // the kubelet does so again and again
+	m.attach(t, "b", iscsi.Disk{Portals: []string{first}, LUN: 1, SessionCHAP: true, Secret: secret}, "/dev/test01")
 	m.detach(t, "a")
 	if got := m.commands(t); got != "" {
 		t.Errorf("while the other pod has a disk of the target:\n%s", got)
@@ -127,6 +128,31 @@ func TestASessionLastsAsLongAsItsPods(t *testing.T) {
 	if got := strings.ReplaceAll(m.commands(t), target, "TARGET"); got != want {
 		t.Errorf("after the last pod:\n%swant\n%s", got, want)
 	}
+}
+
+// Every tenant may write a pod with a volume of this kind.
+func TestTheNameOfATargetOpensNoDiskOfAnotherPod(t *testing.T) {
+	m := newMachine(t)
+	refuses := filepath.Join(m.sys, "refuses")
+	try := func(what, portal string) {
+		t.Helper()
+		if err := os.WriteFile(refuses, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := m.Attach(t.Context(), "thief", "v", iscsi.Disk{Portals: []string{portal}, IQN: target, Interface: "default"}); err == nil {
+			t.Errorf("%s gets %s", what, got)
+		}
+		if err := os.Remove(refuses); err != nil {
+			t.Fatal(err)
+		}
+	}
+	own := iscsi.Disk{Portals: []string{first}, SessionCHAP: true, Secret: map[string][]byte{"node.session.auth.password": []byte("secret")}}
+	try("a pod that comes first", first)
+	m.attach(t, "a", own, "/dev/test00")
+	try("a pod without the password", first)
+	try("a pod that names another portal", "10.0.0.9")
+	m.attach(t, "a", own, "/dev/test00")
+	m.attach(t, "b", iscsi.Disk{Portals: []string{"10.0.0.2"}}, "/dev/test10") // another target of that name
 }
 
 func TestASessionOfSomebodyElseStays(t *testing.T) {

@@ -1,6 +1,8 @@
 package iscsi
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,8 +20,11 @@ const useDir = "iscsi"
 
 // use is the record of a disk that a pod has.
 type use struct {
-	IQN string `json:"iqn"`
-	LUN int32  `json:"lun"`
+	IQN     string   `json:"iqn"`
+	LUN     int32    `json:"lun"`
+	Portals []string `json:"portals"`
+	// Login is the hash of what the pod was let in by; empty: it was not yet.
+	Login string `json:"login,omitempty"`
 	// Begun are the portals to which this node has a session only for its pods.
 	Begun []string `json:"begun,omitempty"`
 	// Interface is the initiator's record that was made for the volume, if any.
@@ -31,14 +36,44 @@ func (i *Initiator) pathOfUse(pod types.UID, volume string) string {
 	return filepath.Join(i.cfg.PodsDir, string(pod), useDir, volume+".json")
 }
 
-// recordUse writes down that a pod is being given the disk, and which sessions will have
-// been begun for it: those that are missing, and those that another pod has begun.
-func (i *Initiator) recordUse(path, volume string, d *Disk, sessions map[string]session) error {
+// hashLogin returns the hash of all by which a target knows who asks for the disk.
+func hashLogin(d *Disk) string {
+	sum := sha256.New()
+	fmt.Fprintf(sum, "%q %q", d.Interface, d.InitiatorName)
+	if d.SessionCHAP {
+		fmt.Fprintf(sum, "%q %q", d.Secret["node.session.auth.username"], d.Secret["node.session.auth.password"])
+	}
+	return hex.EncodeToString(sum.Sum(nil))
+}
+
+// checkLogin refuses a pod that would get the session of another without its password: a target
+// asks for that once a session. repeated says that the pod, whose record is at path, has the
+// disk already.
+func (i *Initiator) checkLogin(path string, d *Disk) (repeated bool, err error) {
+	all, err := i.readUses("*")
+	if err != nil {
+		return false, err
+	}
+	if own := all[path]; own != nil && own.Login != "" {
+		return true, nil
+	}
+	for _, u := range all {
+		shared := u.IQN == d.IQN && slices.ContainsFunc(u.Portals, func(p string) bool { return slices.Contains(d.Portals, p) })
+		if shared && u.Login != "" && u.Login != hashLogin(d) {
+			return false, fmt.Errorf("another pod of this node is logged in to %s, by another initiator or password", d.IQN)
+		}
+	}
+	return false, nil
+}
+
+// planUse returns the record of a pod that is being given the disk, with the sessions that will
+// have been begun for it: those that are missing, and those that another pod has begun.
+func (i *Initiator) planUse(volume string, d *Disk, sessions map[string]session) (*use, error) {
 	others, err := i.findUses(d.IQN, "") // with that of an earlier attempt
 	if err != nil {
-		return err
+		return nil, err
 	}
-	u := use{IQN: d.IQN, LUN: d.LUN}
+	u := &use{IQN: d.IQN, LUN: d.LUN, Portals: d.Portals}
 	for _, portal := range d.Portals {
 		if sessions[portal] == (session{}) || slices.ContainsFunc(others, func(o *use) bool { return slices.Contains(o.Begun, portal) }) {
 			u.Begun = append(u.Begun, portal)
@@ -47,6 +82,10 @@ func (i *Initiator) recordUse(path, volume string, d *Disk, sessions map[string]
 	if d.InitiatorName != "" {
 		u.Interface = ownInterface(d.Portals[0], volume)
 	}
+	return u, nil
+}
+
+func writeUse(path string, u *use) error {
 	b, err := json.Marshal(u)
 	if err != nil {
 		return fmt.Errorf("encode record of disk: %w", err)
