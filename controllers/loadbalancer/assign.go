@@ -29,6 +29,7 @@ func (c *Controller) assignFromPool(ctx context.Context, svc *corev1.Service, po
 	if err != nil {
 		return fmt.Errorf("list nodes: %w", err)
 	}
+	nodes = withProvenAddresses(nodes, c.members.Peers())
 	known, err := c.services.List(labels.Everything())
 	if err != nil {
 		return fmt.Errorf("list services: %w", err)

@@ -2,6 +2,7 @@ package loadbalancer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -17,6 +18,8 @@ import (
 
 	"skein.dev/skein/api/addresspool"
 	"skein.dev/skein/api/component"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/member/membertest"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/controllers/fakeapi"
 	"skein.dev/skein/controllers/run"
@@ -140,7 +143,7 @@ func TestNoTwoServicesGetOneAddress(t *testing.T) {
 		}
 		newOne := func() *Controller { // one that knows nothing of what others did
 			return &Controller{
-				kit: component.Kit{Client: client, Recorder: &events.FakeRecorder{}}, pools: pools,
+				kit: component.Kit{Client: client, Recorder: &events.FakeRecorder{}}, pools: pools, members: &membertest.View{},
 				services: all.Core().V1().Services().Lister(), nodes: all.Core().V1().Nodes().Lister(),
 			}
 		}
@@ -167,4 +170,29 @@ func TestNoTwoServicesGetOneAddress(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A worker writes what it likes into its Node.
+func TestAWorkerTakesNoAddressOfAPool(t *testing.T) {
+	client := fakeapi.New(t)
+	core, pools := informers.NewSharedInformerFactory(client, 0).Core().V1(), cache.NewIndexer(cache.MetaNamespaceKeyFunc, nil)
+	worker := newNode("w", corev1.ConditionTrue, "192.0.2.1")
+	worker.Labels = map[string]string{member.WorkerLabel: ""}
+	svc, err := client.CoreV1().Services("ns").Create(t.Context(), newPoolService("a", 80, nil), metav1.CreateOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(pools.Add(newPool("all", "192.0.2.1")), core.Nodes().Informer().GetIndexer().Add(worker), core.Services().Informer().GetIndexer().Add(svc)); err != nil {
+		t.Fatal(err)
+	}
+	c := &Controller{
+		kit: component.Kit{Client: client, Recorder: &events.FakeRecorder{}}, pools: pools, members: &membertest.View{},
+		services: core.Services().Lister(), nodes: core.Nodes().Lister(),
+	}
+	if _, err := c.reconcile(t.Context(), run.Key{Namespace: "ns", Name: "a"}); err != nil {
+		t.Fatal(err)
+	}
+	if svc, err = client.CoreV1().Services("ns").Get(t.Context(), "a", metav1.GetOptions{}); err != nil || len(addresspool.Addresses(svc)) != 1 {
+		t.Errorf("the service has %v, %v; want the pool's address", svc.Status.LoadBalancer, err)
+	}
 }
