@@ -136,6 +136,11 @@ func (u *Undoer) Do(ctx context.Context, s *Step, dryRun bool) error {
 	if err := u.relinkOwners(ctx, s); err != nil {
 		return err
 	}
+	if s.volume != "" && !dryRun { // first: once the claim is there, another try has nothing to do
+		if err := u.releaseVolume(ctx, s.volume); err != nil {
+			return explainRefusal(s, err)
+		}
+	}
 	if s.Action == Create {
 		err = createObject(ctx, resource, s, how)
 		if apierrors.IsAlreadyExists(err) && !dryRun { // a new namespace gets some objects by itself
@@ -146,9 +151,6 @@ func (u *Undoer) Do(ctx context.Context, s *Step, dryRun bool) error {
 	}
 	if s.Action == Change {
 		_, err = resource.Update(ctx, s.write, metav1.UpdateOptions{DryRun: how, FieldManager: fieldManager})
-	}
-	if err == nil && s.volume != "" && !dryRun {
-		err = u.releaseVolume(ctx, s.volume)
 	}
 	if err == nil && !dryRun {
 		err = restoreManagers(ctx, resource, s)

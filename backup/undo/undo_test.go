@@ -1,6 +1,7 @@
 package undo_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 
@@ -11,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/restmapper"
@@ -209,6 +211,21 @@ func TestWhatTheClusterHadGivenIsGivenAnew(t *testing.T) {
 	c.expect(c.undo(false, job), "create job/once in default; it runs from its beginning")
 }
 
+// noPatches is a client whose patches of objects without a namespace fail.
+type noPatches struct{ dynamic.Interface }
+
+func (c noPatches) Resource(r schema.GroupVersionResource) dynamic.NamespaceableResourceInterface {
+	return unpatchable{c.Interface.Resource(r)}
+}
+
+type unpatchable struct {
+	dynamic.NamespaceableResourceInterface
+}
+
+func (unpatchable) Patch(context.Context, string, types.PatchType, []byte, metav1.PatchOptions, ...string) (*unstructured.Unstructured, error) {
+	return nil, context.Canceled
+}
+
 func TestAClaimTakesItsVolumeAgainIfThatWaitsForIt(t *testing.T) {
 	c := newCluster(t)
 	ctx := t.Context()
@@ -234,6 +251,10 @@ func TestAClaimTakesItsVolumeAgainIfThatWaitsForIt(t *testing.T) {
 			},
 		}, nil, corev1.SchemeGroupVersion.WithKind("PersistentVolumeClaim"))
 	}
+	whole := c.Client
+	c.Client = noPatches{whole} // as if the first try were cut off
+	c.undo(false, claim("data", "kept"))
+	c.Client = whole
 	c.expect(c.undo(false, claim("data", "kept"), claim("other", "gone")),
 		"create persistentvolumeclaim/data in default; it takes its volume kept again, with the data",
 		"create persistentvolumeclaim/other in default; its volume gone is gone: it gets a new one, which is empty")
