@@ -73,3 +73,27 @@ func TestGapsAndContradictionsOfWatchesAreFound(t *testing.T) {
 		})
 	}
 }
+
+func TestWritesOfAReplacedPodAreCounted(t *testing.T) {
+	for _, c := range []struct {
+		rule, lines string
+		pause       float64
+		late        int
+	}{
+		{"one pod after the other is well", "1 a p1,2 a p1,22 b p2,23 b p2", 20, 0},
+		{"two in turn are not", "1 a p1,2 b p2,3 a p1,4 b p2,5 a p1", 2, 2},
+		{"nor two on one node", "1 a p2,2 b p2,3 a p2", 1, 1},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			var b beats
+			for line := range strings.SplitSeq(c.lines, ",") {
+				if err := b.addLine(line); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if pause, late := b.takeFigures(); pause != c.pause || late != c.late || b.node != "p2" {
+				t.Errorf("got a pause of %v and %d late, on %s; want %v and %d, on p2", pause, late, b.node, c.pause, c.late)
+			}
+		})
+	}
+}

@@ -34,11 +34,15 @@ func main() {
 type run struct {
 	mesh     *mesh
 	seed     uint64
+	unfenced bool   // the run is to show two writers
 	requests string // the directory of the files that the asking pods write
 	begun    time.Time
 	history  linear.History
 	watched  watched
 	writes   writes
+	database database
+	// lateWrites counts what pods of the database wrote after they were replaced.
+	lateWrites int
 }
 
 func runChaos(ctx context.Context) error {
@@ -47,6 +51,7 @@ func runChaos(ctx context.Context) error {
 	peers := flag.Int("peers", 5, "how many peers the lab has")
 	seed := flag.Uint64("seed", uint64(time.Now().Unix()), "which faults come")
 	only := flag.String("only", "", "kinds of faults, separated by commas; empty: all")
+	unfenced := flag.Bool("unfenced", false, "instead of faults, show that two pods of the database are seen if there are two")
 	flag.Parse()
 	kinds := listFaultKinds()
 	if *only != "" {
@@ -69,6 +74,7 @@ func runChaos(ctx context.Context) error {
 	}
 	r := &run{
 		mesh: &mesh{program: program, dir: dir, images: "build/images"}, seed: *seed,
+		unfenced: *unfenced, database: database{dir: dir + ".disks"},
 		requests: dir + ".requests", watched: watched{acknowledged: map[int64]string{}},
 	}
 	for i := range *peers {
@@ -79,33 +85,61 @@ func runChaos(ctx context.Context) error {
 			fmt.Fprintln(os.Stderr, err)
 		}
 		_ = os.RemoveAll(r.requests)
+		_ = os.RemoveAll(r.database.dir)
 	}()
 	fmt.Printf("seed %d: the same faults come again with `make chaos SEED=%d`\n", *seed, *seed)
-	if err := r.prepareMesh(ctx); err != nil {
+	if err := r.mesh.startPeers(ctx); err != nil {
 		return err
+	}
+	attaching, cancel := context.WithCancel(ctx)
+	var attachers sync.WaitGroup
+	defer attachers.Wait()
+	defer cancel()
+	for i := range r.mesh.names {
+		attachers.Go(func() { r.mesh.attachVolumes(attaching, i) })
+	}
+	if err := r.startWorkloads(ctx); err != nil {
+		return err
+	}
+	if r.unfenced {
+		return r.provokeTwoWriters(ctx)
 	}
 	return r.injectFaults(ctx, makePlan(*seed, *peers, kinds), time.Duration(*minutes*float64(time.Minute)), *most)
 }
 
-// prepareMesh makes the mesh and the workload.
-func (r *run) prepareMesh(ctx context.Context) error {
+// startWorkloads starts the Service, those that ask it, and the database.
+func (r *run) startWorkloads(ctx context.Context) error {
 	if err := os.MkdirAll(r.requests, 0o777); err != nil {
 		return fmt.Errorf("make directory: %w", err)
 	}
-	if err := r.mesh.startPeers(ctx); err != nil {
+	manifests, err := r.database.prepareFiles(ctx, !r.unfenced)
+	if err != nil {
 		return err
 	}
-	if _, err := r.mesh.runSkein(ctx, fmt.Appendf(nil, workload, r.requests), "kubectl", "apply", "-f", "-"); err != nil {
+	if _, err := r.mesh.runSkein(ctx, fmt.Appendf(manifests, "---"+workload, r.requests), "kubectl", "apply", "-f", "-"); err != nil {
 		return err
 	}
-	for _, what := range []string{"deployment/chaos", "daemonset/asks"} {
+	for _, what := range []string{"deployment/chaos", "daemonset/asks", "daemonset/shareddisk", "statefulset/database"} {
 		if _, err := r.mesh.runSkein(ctx, nil, "kubectl", "rollout", "status", what, "--timeout=180s"); err != nil {
 			return err
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, recoveryTime)
 	defer cancel()
-	return r.mesh.waitHealthy(ctx)
+	return errors.Join(r.mesh.waitHealthy(ctx), r.database.waitWriting(ctx))
+}
+
+// provokeTwoWriters fails unless it sees two pods of the database write.
+func (r *run) provokeTwoWriters(ctx context.Context) error {
+	r.begun = time.Now()
+	kind, f := wrongTaint()
+	if err := r.injectFault(ctx, kind, f); err != nil {
+		return err
+	}
+	if r.lateWrites == 0 {
+		return errors.New("no two pods of the database were seen to write: a run with fencing proves nothing")
+	}
+	return nil
 }
 
 // injectFaults lets faults happen while clients and watches go on, and checks at the end all that
@@ -123,7 +157,11 @@ func (r *run) injectFaults(ctx context.Context, plan func(int) fault, length tim
 	}
 	var failed error
 	for n := 0; ctx.Err() == nil && failed == nil && time.Since(r.begun) < length && (most == 0 || n < most); n++ {
-		failed = r.injectFault(ctx, plan(n))
+		f := plan(n)
+		var kind faultKind
+		if kind, failed = findFaultKind(f.kind); failed == nil {
+			failed = r.injectFault(ctx, kind, f)
+		}
 	}
 	cancel()
 	clients.Wait()
@@ -137,7 +175,11 @@ const checkTime = time.Minute
 func (r *run) checkResults() error {
 	all, unknown := r.history.Count()
 	fmt.Printf("%d operations, of which %d with an unknown outcome; the longest time without a write was %.1f s\n", all, unknown, r.writes.longestGap().Seconds())
+	fmt.Printf("the database had %d pods; %d writes of one that was replaced\n", len(r.database.pods), r.lateWrites)
 	err := r.history.Check(checkTime)
+	if r.lateWrites > 0 {
+		err = errors.Join(err, errors.New("two pods of the database ran at the same time"))
+	}
 	problems := r.watched.findProblems()
 	if n := len(problems); n > 20 {
 		problems = append(problems[:20], fmt.Sprintf("and %d more", n-20))

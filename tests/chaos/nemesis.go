@@ -54,16 +54,13 @@ func (w *writes) longestGap() time.Duration {
 }
 
 // injectFault lets one fault happen, ends it, and waits until the mesh is well again.
-func (r *run) injectFault(ctx context.Context, f fault) error {
-	kind, err := findFaultKind(f.kind)
-	if err != nil {
-		return err
-	}
+func (r *run) injectFault(ctx context.Context, kind faultKind, f fault) error {
 	victims, err := r.chooseVictims(ctx, f)
 	if err != nil {
 		return err
 	}
 	r.writes.takeGap()
+	before := r.database.node
 	begun := time.Now()
 	err = r.applyVerbs(ctx, kind.begin, kind.each, victims)
 	if err == nil {
@@ -81,6 +78,10 @@ func (r *run) injectFault(ctx context.Context, f fault) error {
 	if err := r.mesh.waitHealthy(recovery); err != nil {
 		return fmt.Errorf("%v: %w", f, err)
 	}
+	well := time.Since(ended)
+	if err := r.database.waitWriting(recovery); err != nil {
+		return fmt.Errorf("%v: %w", f, err)
+	}
 	others := slices.DeleteFunc(slices.Clone(r.mesh.names), func(name string) bool { return slices.Contains(victims, name) })
 	asked, err := countRequests(r.requests, others, begun, time.Now())
 	if err != nil {
@@ -88,7 +89,14 @@ func (r *run) injectFault(ctx context.Context, f fault) error {
 	}
 	fmt.Printf("%s +%4.0f s  %s (%s): %.1f s without a write, well %.0f s after its end; elsewhere %d of %d requests failed\n",
 		begun.Format(time.TimeOnly), begun.Sub(r.begun).Seconds(), f, strings.Join(victims, " "),
-		r.writes.takeGap().Seconds(), time.Since(ended).Seconds(), asked.no, asked.yes+asked.no)
+		r.writes.takeGap().Seconds(), well.Seconds(), asked.no, asked.yes+asked.no)
+	pause, late := r.database.takeFigures()
+	if pause >= 1 || late > 0 || before != r.database.node {
+		fmt.Printf("%18sthe database paused for %.1f s, was on %s and is on %s; %d writes of a replaced pod\n", "", pause, before, r.database.node, late)
+	}
+	if !kind.suspends {
+		r.lateWrites += late
+	}
 	return sleep.For(ctx, f.rest)
 }
 
@@ -98,18 +106,21 @@ func (r *run) chooseVictims(ctx context.Context, f fault) ([]string, error) {
 	for _, v := range f.victims {
 		names = append(names, r.mesh.names[v])
 	}
-	if !f.leader {
-		return names, nil
+	first := names[0]
+	switch f.target {
+	case databaseNode:
+		first = r.database.node
+	case storeLeader:
+		s, err := r.mesh.fetchStatus(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("find the leader: %w", err)
+		}
+		first = s.Leaders.Store
 	}
-	s, err := r.mesh.fetchStatus(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("find the leader: %w", err)
+	if i := slices.Index(names, first); i > 0 {
+		names[i] = names[0]
 	}
-	if i := slices.Index(names, s.Leaders.Store); i > 0 {
-		names[0], names[i] = names[i], names[0]
-	} else {
-		names[0] = s.Leaders.Store
-	}
+	names[0] = first
 	return names, nil
 }
 
@@ -143,6 +154,8 @@ func (r *run) applyVerb(ctx context.Context, verb string, names []string) error 
 		return r.mesh.fillDisk(ctx, names[0])
 	case "make-room":
 		return r.mesh.makeRoom(names[0])
+	case "declare-off", "declare-on":
+		return r.mesh.declareOff(ctx, names[0], verb == "declare-off")
 	case "up":
 		return r.mesh.startPeers(ctx)
 	case "heal":

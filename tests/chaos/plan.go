@@ -11,21 +11,29 @@ import (
 // fault is one thing that happens to a mesh.
 type fault struct {
 	kind string
-	// victims are the numbers of peers, from 0 on. With leader set the first of them gives
-	// its place to whoever leads the store at that moment.
+	// victims are the numbers of peers, from 0 on. With a target the first of them gives
+	// its place to whoever is that at the moment.
 	victims []int
-	leader  bool
+	target  target
 	lasts   time.Duration
 	// rest is the time between the mesh's recovery and the next fault.
 	rest time.Duration
 }
 
+// target is a peer that matters more than others; empty: none.
+type target string
+
+const (
+	storeLeader  target = "leader"
+	databaseNode target = "database"
+)
+
 // String is how the log names the fault.
 func (f fault) String() string {
 	var who []string
 	for i, v := range f.victims {
-		if i == 0 && f.leader {
-			who = append(who, "leader")
+		if i == 0 && f.target != "" {
+			who = append(who, string(f.target))
 		} else {
 			who = append(who, fmt.Sprintf("p%d", v+1))
 		}
@@ -40,6 +48,9 @@ type faultKind struct {
 	most       int // victims
 	begin, end []string
 	each       bool // the verbs take one peer at a time
+	// suspends is set if a machine does not notice that time passes. What it writes as it wakes
+	// up only its storage could refuse (docs/guarantees.md).
+	suspends bool
 }
 
 func listFaultKinds() []faultKind {
@@ -51,12 +62,19 @@ func listFaultKinds() []faultKind {
 		{name: "network cut", most: 2, begin: []string{"cut"}, end: []string{"heal"}},
 		{name: "mute", most: 2, begin: []string{"mute"}, end: []string{"heal"}},
 		{name: "daemon paused", most: 2, begin: []string{"pause --daemon-only"}, end: []string{"resume"}, each: true},
-		{name: "machine paused", most: 2, begin: []string{"pause"}, end: []string{"resume"}, each: true},
+		{name: "machine paused", most: 2, begin: []string{"pause"}, end: []string{"resume"}, each: true, suspends: true},
 		{name: "disk full", most: 1, begin: []string{"fill"}, end: []string{"make-room"}, each: true},
 		{name: "planned restart", most: 1, begin: []string{"stop"}, end: []string{"start"}, each: true},
 		{name: "leave and join", most: 1, begin: []string{"leave"}, end: []string{"up"}, each: true},
 		{name: "all killed", most: 99, begin: []string{"kill"}, end: []string{"start"}, each: true},
 	}
+}
+
+// wrongTaint is no fault of the mesh: the machine of a database that is not fenced is cut off, and
+// an operator says that it is off. A run that sees no two writers then would see none ever.
+func wrongTaint() (faultKind, fault) {
+	k := faultKind{name: "wrong taint", most: 1, begin: []string{"cut", "declare-off"}, end: []string{"heal", "declare-on"}}
+	return k, fault{kind: k.name, victims: []int{0}, target: databaseNode, lasts: 30 * time.Second}
 }
 
 func findFaultKind(name string) (faultKind, error) {
@@ -79,8 +97,8 @@ func makePlan(seed uint64, peers int, kinds []faultKind) func(n int) fault {
 		rng := rand.New(rand.NewPCG(seed, uint64(n)))
 		k := kinds[rng.IntN(len(kinds))]
 		f := fault{
-			kind: k.name, victims: rng.Perm(peers), leader: rng.IntN(2) == 0,
-			lasts: time.Duration(1+rng.IntN(20)) * time.Second, rest: time.Duration(rng.IntN(8)) * time.Second,
+			kind: k.name, victims: rng.Perm(peers), target: []target{"", storeLeader, databaseNode}[rng.IntN(3)],
+			lasts: time.Duration(1+rng.IntN(30)) * time.Second, rest: time.Duration(rng.IntN(8)) * time.Second,
 		}
 		if k.most < peers {
 			f.victims = f.victims[:1+rng.IntN(min(k.most, (peers-1)/2))]
