@@ -19,6 +19,7 @@ import (
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/fencing"
+	"skein.dev/skein/api/sleep"
 )
 
 // WatchdogArg is the argument with which the guard's program becomes the watchdog, before the name
@@ -109,7 +110,8 @@ func hasFencedPods(stateDir, boot string) bool {
 }
 
 // RunWatchdog is the watchdog's main. It returns nil when no pod has needed it for a while. When
-// ctx ends while it has pods it fails, so that its guard starts another.
+// ctx ends it goes on while one of them runs: there may be no guard left to start another. If
+// it then still has pods it fails, so that one that is there does.
 func RunWatchdog(ctx context.Context, cfg Config) error {
 	w, err := newWatchdog(ctx, cfg)
 	if err != nil {
@@ -170,9 +172,20 @@ func readUptime() fencing.Uptime {
 }
 
 func (w *watchdog) run(ctx context.Context, l net.Listener) error {
-	ctx, cancel := context.WithCancel(ctx)
+	toldToEnd := ctx.Done()
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	all, ctx := errgroup.WithContext(ctx)
+	all.Go(func() error {
+		defer cancel()
+		select {
+		case <-ctx.Done():
+		case <-toldToEnd:
+		}
+		for w.hasProcesses() && sleep.For(ctx, time.Second) == nil {
+		}
+		return nil
+	})
 	all.Go(func() error { return w.serveSocket(ctx, l) })
 	all.Go(func() error { return w.enforceLease(ctx) })
 	all.Go(func() error {
@@ -181,6 +194,18 @@ func (w *watchdog) run(ctx context.Context, l net.Listener) error {
 		return nil
 	})
 	return all.Wait()
+}
+
+// hasProcesses reports whether one of the pods may run.
+func (w *watchdog) hasProcesses() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, p := range w.state.Pods {
+		if all, err := w.cgroups.listProcesses(p.Cgroup); err != nil || len(all) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // renewWhileNeeded renews the lease as long as there are pods, and returns when there have

@@ -115,15 +115,22 @@ func TestALogThatHangsKeepsNoPodAlive(t *testing.T) {
 	gone(t, late)
 }
 
-func TestAWatchdogThatIsToldToEndIsReplacedWhileItHasPods(t *testing.T) {
+func TestAWatchdogThatIsToldToEndOutlivesItsPods(t *testing.T) {
 	b, other := newFencing(t)
 	other.serve(t, b)
 	at, pid := startPod(t, "db")
-	b.startFencing(t)
+	first := b.startFencing(t)
 	b.allow(t, "db", at)
-	must(t, unix.Kill(b.watchdogPID(t), unix.SIGTERM))
+	watchdog := b.watchdogPID(t)
+	must(t, first.Process.Signal(unix.SIGTERM)) // it would start another
+	_ = first.Wait()
+	must(t, unix.Kill(watchdog, unix.SIGTERM))
+	other.stillRenews(t)
 	other.refuses.Store(true)
 	gone(t, pid)
+	gone(t, watchdog)
+	b.spawn(t)
+	b.until(t, "the next guard starts another", func(r guard.Report) bool { return of(r, guard.Watchdog).State == guard.Running })
 }
 
 // Both are one program, so that `pkill guard` hits both.
