@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -236,24 +235,12 @@ func removePeer(ctx context.Context, cfg daemon.Config, withVolumes bool) error 
 		return err
 	}
 	for _, path := range []string{cfg.Kubeconfig, cfg.StateDir} {
-		if err := removeTree(path); err != nil {
+		if err := daemon.RemoveTree(path); err != nil {
 			return fmt.Errorf("remove %s: %w", path, err)
 		}
 	}
 	_ = os.Remove(filepath.Dir(cfg.Kubeconfig)) // goes if it is empty
-	return daemon.RemoveData(cfg, withVolumes || daemon.CountVolumes(cfg) == 0)
-}
-
-// removeTree removes path and all below it. A directory on which a file system is mounted
-// stays, and is empty then.
-func removeTree(path string) error {
-	err := os.RemoveAll(path)
-	if errors.Is(err, syscall.EBUSY) {
-		if left, readErr := os.ReadDir(path); readErr == nil && len(left) == 0 {
-			return nil
-		}
-	}
-	return err
+	return daemon.RemoveData(cfg, withVolumes)
 }
 
 // makeRoom removes a peer that has left its mesh, or was removed from it, from dataDir,

@@ -35,7 +35,7 @@ const wellKnownKubeletDir = "/var/lib/kubelet"
 // kubeletPath returns the name by which the kubelet has its directory.
 func (c *Config) kubeletPath() string {
 	own := filepath.Join(c.DataDir, kubeletDir)
-	if bound, err := isSameDir(own, wellKnownKubeletDir); err == nil && bound {
+	if bound, err := isSameFile(own, wellKnownKubeletDir); err == nil && bound {
 		return wellKnownKubeletDir
 	}
 	return own
@@ -86,7 +86,7 @@ func (d agentDir) bindDir() error {
 			return fmt.Errorf("make directory: %w", err)
 		}
 	}
-	if bound, err := isSameDir(own, at); err != nil || bound {
+	if bound, err := isSameFile(own, at); err != nil || bound {
 		return err
 	}
 	if files, err := os.ReadDir(at); err != nil || d.shared && len(files) > 0 {
@@ -119,7 +119,7 @@ func (d agentDir) bindDir() error {
 	return nil
 }
 
-func isSameDir(a, b string) (bool, error) {
+func isSameFile(a, b string) (bool, error) {
 	x, err := os.Stat(a)
 	if err != nil {
 		return false, fmt.Errorf("read directory: %w", err)
@@ -137,7 +137,7 @@ func isSameDir(a, b string) (bool, error) {
 func unbindAgentDirs(c Config, unmountBelow func(string) error) error {
 	var errs []error
 	for _, d := range c.listAgentDirs() {
-		if bound, err := isSameDir(d.own, d.wellKnown); err != nil || !bound {
+		if bound, err := isSameFile(d.own, d.wellKnown); err != nil || !bound {
 			continue // never bound, or another's
 		}
 		if err := unmountBelow(d.wellKnown); err != nil {

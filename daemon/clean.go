@@ -40,7 +40,22 @@ func EndContainers(ctx context.Context, c Config) error {
 	if err := unbindAgentDirs(c, volume.UnmountBelow); err != nil {
 		return errors.Join(errs, err)
 	}
-	return errors.Join(errs, volume.UnmountBelow(c.StateDir), volume.UnmountBelow(c.DataDir), localdisk.DetachAll(c.volumesPath()))
+	return errors.Join(errs, volume.UnmountBelow(c.StateDir), unmountInside(c.DataDir), localdisk.DetachAll(c.volumesPath()))
+}
+
+// unmountInside unmounts what is below the folders of the data directory. A disk that is mounted
+// on one of them is the administrator's: without it the store or the volumes would seem lost.
+func unmountInside(dataDir string) error {
+	entries, err := os.ReadDir(dataDir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		if e.IsDir() {
+			err = errors.Join(err, volume.UnmountBelow(filepath.Join(dataDir, e.Name())))
+		}
+	}
+	return err
 }
 
 // endCgroups kills whatever is in a cgroup and below, in every hierarchy.
@@ -155,4 +170,16 @@ func Clean(ctx context.Context, c Config) error {
 		return err
 	}
 	return errors.Join(n.Clean(ctx), table.Clean(ctx), nft.NewFilter("").Clean(ctx), network.RemoveCNIConfig(e.CNIConfDir()))
+}
+
+// RemoveTree removes path and all below it. A directory on which a file system is mounted
+// stays, and is empty then.
+func RemoveTree(path string) error {
+	err := os.RemoveAll(path)
+	if errors.Is(err, unix.EBUSY) {
+		if left, readErr := os.ReadDir(path); readErr == nil && len(left) == 0 {
+			return nil
+		}
+	}
+	return err
 }

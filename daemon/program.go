@@ -76,6 +76,16 @@ func (p *peer) findProgramPath() (string, error) {
 	return path, nil
 }
 
+// runsInstalledProgram reports whether this process runs the file from which the machine starts its peer.
+func (p *peer) runsInstalledProgram() bool {
+	path, err := p.findProgramPath()
+	if err != nil {
+		return false
+	}
+	same, err := isSameFile(path, "/proc/self/exe")
+	return err == nil && same
+}
+
 func (p *peer) upgradeTurn() upgradeTurn { return upgradeTurn{p.store, p.record.Name} }
 
 // programTester has the guard of that state directory try programs, when it is the peer's turn.
@@ -120,8 +130,8 @@ const settleFor = 3 * time.Second
 func (p *peer) proveProgram(ctx context.Context) error {
 	r, err := guard.Ask(ctx, p.StateDir, guard.Look)
 	if errors.Is(err, guard.ErrNotRunning) {
-		p.programKept.Store(true)
-		<-ctx.Done() // keepGuard sees to it
+		p.programKept.Store(p.runsInstalledProgram()) // else the next guard goes back to that
+		<-ctx.Done()                                  // keepGuard sees to it
 		return nil
 	}
 	if err != nil {

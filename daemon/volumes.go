@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -54,7 +56,7 @@ func (c Config) checkMove(before Config) error {
 	if from == to {
 		return nil
 	}
-	if n := CountVolumes(before); n > 0 {
+	if n := localdisk.CountVolumes(from); n > 0 {
 		return hint.Add(
 			fmt.Errorf("volumes-dir %s: pods have volumes (%d) in %s", to, n, from),
 			fmt.Sprintf("say `skein stop --all`, and move all that is in it: `cp -a %s/. %s && rm -r %s`", from, to, from),
@@ -91,15 +93,29 @@ func (n *node) runVolumes(ctx context.Context) error {
 }
 
 // CountVolumes returns how many pods' volumes and snapshots of them are on the disk of the peer.
-func CountVolumes(c Config) int { return localdisk.CountVolumes(c.volumesPath()) }
+func CountVolumes(c Config) (n int) {
+	for _, dir := range c.listVolumeDirs() {
+		n += localdisk.CountVolumes(dir)
+	}
+	return n
+}
+
+// listVolumeDirs returns where the machine may have volumes: those of a peer that it was before
+// are in the usual place, whatever this one was told.
+func (c Config) listVolumeDirs() []string {
+	return slices.Compact([]string{filepath.Join(c.DataDir, volumesDir), filepath.Clean(c.volumesPath())})
+}
 
 // RemoveData removes the data directory of a peer that has ended, but the pods' volumes only
 // if that is asked for: there may be no other copy. A call that was cut off can be
 // repeated: what is left is that of a peer which is gone, up to the last file.
 func RemoveData(c Config, withVolumes bool) error {
 	_ = (&Farewell{Since: time.Now()}).write(c.DataDir) // where the disk is full, half a peer is left if this is cut off
-	if withVolumes {                                    // they may be elsewhere, in whole or in part
-		if err := localdisk.DeleteAll(c.volumesPath()); err != nil {
+	var kept []string
+	for _, dir := range c.listVolumeDirs() { // they may be elsewhere, in whole or in part
+		if !withVolumes && localdisk.CountVolumes(dir) > 0 {
+			kept = append(kept, dir+"/")
+		} else if err := localdisk.DeleteAll(dir); err != nil {
 			return err
 		}
 	}
@@ -110,13 +126,14 @@ func RemoveData(c Config, withVolumes bool) error {
 	names := make([]string, 0, len(entries))
 	for _, e := range entries {
 		last := e.Name() == goneFile || e.Name() == recordFile
-		if !last && (withVolumes || e.Name() != volumesDir) {
+		holdsVolumes := slices.ContainsFunc(kept, func(dir string) bool { return strings.HasPrefix(dir, filepath.Join(c.DataDir, e.Name())+"/") })
+		if !last && !holdsVolumes {
 			names = append(names, e.Name())
 		}
 	}
 	// The farewell before the record: alone it would say of a new peer that it is gone.
 	for _, name := range append(names, goneFile, recordFile) {
-		if err := os.RemoveAll(filepath.Join(c.DataDir, name)); err != nil {
+		if err := RemoveTree(filepath.Join(c.DataDir, name)); err != nil {
 			return fmt.Errorf("remove data of the peer: %w", err)
 		}
 	}

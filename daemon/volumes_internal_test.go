@@ -1,10 +1,13 @@
 package daemon
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/tests/disk"
@@ -93,5 +96,50 @@ func TestASnapshotWithoutItsVolumeIsDataToo(t *testing.T) {
 	makeVolume(t, filepath.Join(c.volumesPath(), ".snapshots"), "snapshot-1")
 	if got := CountVolumes(c); got != 1 {
 		t.Errorf("got %d, want 1", got)
+	}
+}
+
+func TestAMachineThatJoinsAgainKeepsVolumesWhereverTheyAre(t *testing.T) {
+	for rule, c := range map[string]struct{ at, flag string }{
+		"in the usual place, though it was told another": {"volumes", "../ssd"},
+		"in a place of its own below the data directory": {"ssd/skein", "ssd/skein"},
+	} {
+		dir := filepath.Join(t.TempDir(), "peer")
+		cfg := Config{DataDir: dir, VolumesDir: filepath.Join(dir, c.flag)}
+		makeVolume(t, filepath.Join(dir, c.at), "pvc-1")
+		if err := RemoveData(cfg, false); err != nil || CountVolumes(cfg) != 1 {
+			t.Errorf("%s: %d volumes are known, %v", rule, CountVolumes(cfg), err)
+		}
+	}
+	cfg := Config{DataDir: filepath.Join(t.TempDir(), "peer")}
+	if err := os.MkdirAll(cfg.volumesPath(), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := RemoveData(cfg, false); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(cfg.DataDir); err == nil {
+		t.Error("without volumes something is left")
+	}
+}
+
+func TestDisksThatAnAdministratorHasMountedStay(t *testing.T) {
+	c := Config{DataDir: t.TempDir(), StateDir: t.TempDir(), CgroupParent: "/skein-test-none"}
+	store, pods := filepath.Join(c.DataDir, raftDir), filepath.Join(c.DataDir, "kubelet", "pods", "x")
+	disk.Mount(t, store)
+	if err := errors.Join(os.WriteFile(filepath.Join(store, "log"), nil, 0o600), os.MkdirAll(pods, 0o700), unix.Mount("tmpfs", pods, "tmpfs", 0, "")); err != nil {
+		t.Fatal(err)
+	}
+	if err := EndContainers(t.Context(), c); err != nil {
+		t.Fatal(err)
+	}
+	if onSameDisk(store, c.DataDir) || !onSameDisk(pods, c.DataDir) {
+		t.Error("want the store's disk mounted, and the pod's volume not")
+	}
+	if err := RemoveData(c, true); err != nil {
+		t.Fatal(err)
+	}
+	if left, err := os.ReadDir(store); err != nil || len(left) > 0 {
+		t.Errorf("after a reset the disk has %v, %v", left, err)
 	}
 }
