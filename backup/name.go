@@ -50,9 +50,12 @@ func ParseName(text string) (n Name, ok bool) {
 // SortNewestFirst sorts backups. Revisions count before times: they only grow, whatever is
 // done to clocks.
 func SortNewestFirst(all []Kept) {
-	slices.SortFunc(all, func(a, b Kept) int {
-		return cmp.Or(cmp.Compare(b.Revision, a.Revision), b.Created.Compare(a.Created), strings.Compare(a.Peer, b.Peer))
-	})
+	slices.SortFunc(all, func(a, b Kept) int { return compareAge(a.Name, b.Name) })
+}
+
+// compareAge is negative if a is the newer backup.
+func compareAge(a, b Name) int {
+	return cmp.Or(cmp.Compare(b.Revision, a.Revision), b.Created.Compare(a.Created), strings.Compare(a.Peer, b.Peer))
 }
 
 // shortenID returns the digits of a cluster's or an incarnation's ID that are in names.

@@ -120,6 +120,9 @@ func (s *Schedule) nextAfter(last, now time.Time) time.Time {
 func chooseSurplus(all []Kept, made Name, continues []string, keep int) []Kept {
 	var ours []Kept
 	for _, k := range all {
+		if k.Peer != made.Peer && k.Incarnation == made.Incarnation && compareAge(k.Name, made) < 0 {
+			continue // made at the same time: its peer is about to delete this one
+		}
 		if k.Name != made && k.Cluster == made.Cluster && (k.Incarnation == made.Incarnation || slices.Contains(continues, k.Incarnation)) {
 			ours = append(ours, k)
 		}

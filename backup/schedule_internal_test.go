@@ -97,6 +97,12 @@ func TestOnlyOldBackupsOfTheOwnClusterAreSurplus(t *testing.T) {
 			t.Errorf("keep %d: %v go, want %v", c.keep, got, c.want)
 		}
 	}
+	// Two peers that write at the same time must not delete each other's.
+	both := []Kept{keep("ours", "now", 60, day(6)), keep("ours", "now", 60, day(6))}
+	both[1].Peer = "q"
+	if gone := slices.Concat(chooseSurplus(both, both[0].Name, nil, 1), chooseSurplus(both, both[1].Name, nil, 1)); len(gone) != 1 {
+		t.Errorf("of two at the same time %v go, want one", gone)
+	}
 	// The one just made stays, though a clock and a revision say that it is the oldest.
 	if got := chooseSurplus(all, keep("ours", "now", 30, day(3)).Name, nil, 1); len(got) != 2 {
 		t.Errorf("%v go", got)
