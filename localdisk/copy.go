@@ -7,6 +7,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // copyInto fills an image with the blocks of another. Where the file system can, both
@@ -34,12 +36,30 @@ func (d imageDir) copyInto(ctx context.Context, id, dir string, to *os.File) err
 	if err := unix.IoctlFileClone(int(to.Fd()), int(from.Fd())); err == nil {
 		return errors.Join(to.Truncate(max(size, info.Size())), writeMark(dir, sharedFile, ""))
 	}
+	if err := d.checkStill(id); err != nil {
+		return err
+	}
 	if info.Size() < size {
 		if err := to.Truncate(size); err != nil {
 			return fmt.Errorf("make copy as long as its source: %w", err)
 		}
 	}
 	return eachWritten(from, func(at, end int64) error { return copyRange(ctx, to, from, at, end) })
+}
+
+// checkStill refuses an image that a pod has as a raw device. Nothing holds up its writes, so a
+// copy that takes time would be of many moments, which is worse than a power cut.
+func (d imageDir) checkStill(id string) error {
+	if d.hasMark(id, frozenFile) {
+		return nil
+	}
+	dev, err := findDevice(d.pathOf(id))
+	if err != nil || dev.File == nil {
+		return err
+	}
+	_ = dev.Close() // it stays attached
+	return status.Errorf(codes.FailedPrecondition,
+		"volume %s is in use as a raw device, and this disk cannot copy it at one moment (xfs and btrfs can): the copy is made when its pod has ended", id)
 }
 
 // eachWritten calls f for each part of the file that is no hole.

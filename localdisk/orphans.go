@@ -127,8 +127,13 @@ func (d *Driver) listDisposable() (map[string]bool, error) {
 }
 
 // setRetained notes beside the volume whether it is to be kept when its record is
-// gone. A volume that is not here is nobody's business.
+// gone. A volume that is not here is nobody's business, unless its disk is away.
 func (d *Driver) setRetained(id string, retained bool) error {
+	if retained {
+		if err := d.prepareDir(); err != nil {
+			return err
+		}
+	}
 	if _, _, err := d.volumes.statImage(id); errors.Is(err, errNoVolume) || retained == d.volumes.hasMark(id, retainFile) {
 		return nil
 	}

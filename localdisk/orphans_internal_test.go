@@ -2,6 +2,7 @@ package localdisk
 
 import (
 	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -88,6 +89,16 @@ func TestOrphanedVolumesAreDeletedAfterTheirGrace(t *testing.T) {
 	}
 	if pass(); p.orphans["retained"].IsZero() {
 		t.Error("a volume that need not be kept any more is none of the orphans")
+	}
+}
+
+// Its record would go, and with the disk it would come back as an orphan.
+func TestNoVolumeCountsAsRetainedWhileItsDiskIsAway(t *testing.T) {
+	d := newTestDriver(t)
+	d.cfg.Dir = filepath.Join(d.cfg.Dir, "unmounted")
+	d.volumes = imageDir(d.cfg.Dir)
+	if err := d.setRetained("v", true); err == nil {
+		t.Error("no error")
 	}
 }
 

@@ -268,6 +268,11 @@ func (p *Provisioner) syncVolume(ctx context.Context, key objectKey) error {
 	}
 	switch {
 	case isAbandoned(pv): // its data stay on the disk, as its policy says
+		if !left { // the informer may have shown the policy before
+			if err := p.driver.setRetained(handleOf(pv), true); err != nil {
+				return err
+			}
+		}
 		return p.deleteVolumeObject(ctx, pv)
 	case !isDisposable(pv):
 		return nil

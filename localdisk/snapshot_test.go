@@ -311,3 +311,40 @@ func TestSnapshotsAtTheSameTimeLeaveTheNodesReserveAlone(t *testing.T) {
 		t.Errorf("%d snapshots were made, %d MiB are left, want 1 and at least %d MiB", made, left/mib, keep/mib)
 	}
 }
+
+// Nothing holds up the writes to a raw device, so its copy would be of many moments.
+func TestARawVolumeInUseIsNotCopiedPieceByPiece(t *testing.T) {
+	d, target := newDriver(t, onDisk(t)), filepath.Join(t.TempDir(), "device")
+	raw := mountable("")
+	raw.AccessType = &csi.VolumeCapability_Block{Block: &csi.VolumeCapability_BlockVolume{}}
+	request := &csi.CreateVolumeRequest{Name: "raw", VolumeCapabilities: []*csi.VolumeCapability{raw}, CapacityRange: &csi.CapacityRange{RequiredBytes: 32 << 20}}
+	v, err := d.CreateVolume(t.Context(), request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	id, staging := v.Volume.VolumeId, t.TempDir()
+	if _, err := d.NodeStageVolume(t.Context(), &csi.NodeStageVolumeRequest{VolumeId: id, StagingTargetPath: staging, VolumeCapability: raw}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := d.NodePublishVolume(t.Context(), &csi.NodePublishVolumeRequest{VolumeId: id, StagingTargetPath: staging, TargetPath: target, VolumeCapability: raw}); err != nil {
+		t.Fatal(err)
+	}
+	request.Name, request.VolumeContentSource = "clone", fromVolume(id)
+	expect := func(when string, want codes.Code) {
+		t.Helper()
+		_, snapshot := d.CreateSnapshot(t.Context(), &csi.CreateSnapshotRequest{Name: "s", SourceVolumeId: id})
+		_, clone := d.CreateVolume(t.Context(), request)
+		if status.Code(snapshot) != want || status.Code(clone) != want {
+			t.Errorf("%s: snapshot %v, clone %v; want %v", when, snapshot, clone, want)
+		}
+	}
+	expect("while a pod has it", codes.FailedPrecondition)
+	_, err = d.NodeUnpublishVolume(t.Context(), &csi.NodeUnpublishVolumeRequest{VolumeId: id, TargetPath: target})
+	if err == nil {
+		_, err = d.NodeUnstageVolume(t.Context(), &csi.NodeUnstageVolumeRequest{VolumeId: id, StagingTargetPath: staging})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	expect("afterwards", codes.OK)
+}
