@@ -113,8 +113,7 @@ func (p *Plugins) Mount(ctx context.Context, req Request) (Mounted, error) {
 	if err != nil {
 		return Mounted{}, err
 	}
-	_, unmounted := p.unmountedTargets.Load(out.Path)
-	out.Remounted = records[m.dir] != nil && (unmounted || isPublished(out.Path, out.Block))
+	out.Remounted = records[m.dir] != nil && p.IsPublished(out.Path, out.Block)
 	if out.Remounted && !republish {
 		return out, nil
 	}
@@ -139,6 +138,13 @@ func (p *Plugins) Mount(ctx context.Context, req Request) (Mounted, error) {
 		}
 	}
 	return out, p.publishVolume(ctx, m, publishContext)
+}
+
+// IsPublished reports whether a volume is still where [Plugins.Mount] has put it. It does not ask
+// the driver.
+func (p *Plugins) IsPublished(path string, block bool) bool {
+	_, unmounted := p.unmountedTargets.Load(path)
+	return unmounted || isPublished(path, block)
 }
 
 // isRefusal reports whether a driver's error means that it has not begun with the call.

@@ -12,6 +12,8 @@ import (
 // Drivers mounts the volumes of CSI drivers; [csi.Plugins] implements it.
 type Drivers interface {
 	Mount(ctx context.Context, req csi.Request) (csi.Mounted, error)
+	// IsPublished reports whether a volume is still where Mount has put it.
+	IsPublished(path string, block bool) bool
 	// Expand grows a mounted volume and returns its new size.
 	Expand(ctx context.Context, req csi.Request, size resource.Quantity) (resource.Quantity, error)
 	// Unmount unmounts all volumes of a pod.

@@ -151,7 +151,7 @@ func (s *Set) volumeDir(pod *corev1.Pod, kind, name string) string {
 
 // Ensure makes all volumes of the pod or updates them. It may be repeated, and
 // it handles each volume whatever happens to the others. The error names the
-// volumes that have never been made: the pod cannot start without them.
+// volumes that have never been made, or whose driver has lost them: the pod cannot start without them.
 func (s *Set) Ensure(ctx context.Context, pod *corev1.Pod) (State, error) {
 	st := State{Places: make(map[string]Place, len(pod.Spec.Volumes))}
 	s.mu.Lock()
@@ -172,7 +172,7 @@ func (s *Set) Ensure(ctx context.Context, pod *corev1.Pod) (State, error) {
 		switch {
 		case err == nil:
 			place = m.place
-		case ok: // keep the volume as it was
+		case ok && (place.Driver == "" || s.cfg.CSI.IsPublished(place.Host, place.Device)): // keep the volume as it was
 			m.stale = err
 		default:
 			missing = append(missing, mountError(v, err))
