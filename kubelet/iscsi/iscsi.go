@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/netip"
 	"os/exec"
 	"slices"
 	"strings"
@@ -84,7 +85,10 @@ func (i *Initiator) Attach(ctx context.Context, pod types.UID, volume string, d 
 	}
 	d.Portals = slices.Clone(d.Portals)
 	for n, p := range d.Portals {
-		d.Portals[n] = addPort(p)
+		var err error
+		if d.Portals[n], err = resolvePortal(ctx, p); err != nil {
+			return "", err
+		}
 	}
 	i.targets.LockKey(d.IQN)
 	defer func() { _ = i.targets.UnlockKey(d.IQN) }() // it is locked
@@ -93,7 +97,7 @@ func (i *Initiator) Attach(ctx context.Context, pod types.UID, volume string, d 
 		return "", err
 	}
 	path := i.pathOfUse(pod, volume)
-	repeated, err := i.checkLogin(path, &d)
+	repeated, err := i.checkLogin(path, &d, sessions)
 	if err != nil {
 		return "", err
 	}
@@ -101,21 +105,18 @@ func (i *Initiator) Attach(ctx context.Context, pod types.UID, volume string, d 
 		return device, nil
 	}
 	u, err := i.planUse(volume, &d, sessions)
+	if err == nil {
+		err = writeUse(path, u)
+	}
 	if err != nil {
 		return "", err
 	}
-	if repeated {
-		u.Login = hashLogin(&d)
+	device, failure := i.connectDisk(ctx, volume, d, sessions)
+	if sessions, err = i.findSessionsOf(&d); err == nil { // where it was not let in it holds up no other pod
+		u.Portals = slices.Sorted(maps.Keys(sessions))
+		err = writeUse(path, u)
 	}
-	if err := writeUse(path, u); err != nil {
-		return "", err
-	}
-	u.Login = hashLogin(&d)
-	device, err := i.connectDisk(ctx, volume, d, sessions)
-	if err != nil {
-		return "", err
-	}
-	return device, writeUse(path, u)
+	return device, errors.Join(failure, err)
 }
 
 // findSessionsOf returns the sessions with the disk's own portals. Whoever has a server can give
@@ -234,7 +235,7 @@ func (i *Initiator) releaseUse(ctx context.Context, path string, u *use) error {
 		}
 	}
 	for _, portal := range u.Begun {
-		if slices.ContainsFunc(others, func(o *use) bool { return slices.Contains(o.Begun, portal) }) {
+		if slices.ContainsFunc(others, func(o *use) bool { return slices.Contains(o.Portals, portal) }) {
 			continue
 		}
 		if err := logOut(ctx, portal, u.IQN); err != nil {
@@ -249,12 +250,18 @@ func (i *Initiator) releaseUse(ctx context.Context, path string, u *use) error {
 	return removeUse(path)
 }
 
-// addPort returns a portal in the form that open-iscsi has it on record.
-func addPort(portal string) string {
-	if _, _, err := net.SplitHostPort(portal); err == nil {
-		return portal
+// resolvePortal returns a portal as open-iscsi and the kernel have it on record: address and port.
+func resolvePortal(ctx context.Context, portal string) (string, error) {
+	host, port, err := net.SplitHostPort(portal)
+	if err != nil {
+		host, port = strings.Trim(portal, "[]"), defaultPort
 	}
-	return net.JoinHostPort(strings.Trim(portal, "[]"), defaultPort)
+	all, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if err != nil {
+		return "", fmt.Errorf("find portal: %w", err)
+	}
+	first := slices.MinFunc(all, func(a, b netip.Addr) int { return a.Unmap().Compare(b.Unmap()) }) // the same each time
+	return net.JoinHostPort(first.Unmap().String(), port), nil
 }
 
 // ownInterface returns upstream's name of the initiator's record for a volume with an

@@ -139,7 +139,7 @@ func TestTheNameOfATargetOpensNoDiskOfAnotherPod(t *testing.T) {
 		if err := os.WriteFile(refuses, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := m.Attach(t.Context(), "thief", "v", iscsi.Disk{Portals: []string{portal}, IQN: target, Interface: "default"}); err == nil {
+		if got, err := m.Attach(t.Context(), types.UID("thief at "+portal), "v", iscsi.Disk{Portals: []string{portal}, IQN: target, Interface: "default"}); err == nil {
 			t.Errorf("%s gets %s", what, got)
 		}
 		if err := os.Remove(refuses); err != nil {
@@ -153,6 +153,9 @@ func TestTheNameOfATargetOpensNoDiskOfAnotherPod(t *testing.T) {
 	try("a pod that names another portal", "10.0.0.9")
 	m.attach(t, "a", own, "/dev/test00")
 	m.attach(t, "b", iscsi.Disk{Portals: []string{"10.0.0.2"}}, "/dev/test10") // another target of that name
+	try("a pod that asks again", first)
+	m.detach(t, "a")
+	try("a pod that has waited for the other's end", first)
 }
 
 func TestASessionOfSomebodyElseStays(t *testing.T) {
@@ -169,6 +172,14 @@ func TestASessionOfSomebodyElseStays(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(m.sys, "block/test01/device/delete")); err == nil {
 		t.Error("the disk was taken away")
+	}
+}
+
+func TestAPortalMayHaveAName(t *testing.T) {
+	m := newMachine(t)
+	m.attach(t, "a", iscsi.Disk{Portals: []string{"localhost"}}, "/dev/test00")
+	if got := m.commands(t); !strings.Contains(got, "-p 127.0.0.1:3260 ") { // as the kernel will show it
+		t.Errorf("asked for\n%s", got)
 	}
 }
 

@@ -20,11 +20,12 @@ const useDir = "iscsi"
 
 // use is the record of a disk that a pod has.
 type use struct {
-	IQN     string   `json:"iqn"`
-	LUN     int32    `json:"lun"`
+	IQN string `json:"iqn"`
+	LUN int32  `json:"lun"`
+	// Portals are those at which the pod has a session, or is just trying to.
 	Portals []string `json:"portals"`
-	// Login is the hash of what the pod was let in by; empty: it was not yet.
-	Login string `json:"login,omitempty"`
+	// Login is the hash of what the pod logs in by.
+	Login string `json:"login"`
 	// Begun are the portals to which this node has a session only for its pods.
 	Begun []string `json:"begun,omitempty"`
 	// Interface is the initiator's record that was made for the volume, if any.
@@ -49,21 +50,20 @@ func hashLogin(d *Disk) string {
 // checkLogin refuses a pod that would get the session of another without its password: a target
 // asks for that once a session. repeated says that the pod, whose record is at path, has the
 // disk already.
-func (i *Initiator) checkLogin(path string, d *Disk) (repeated bool, err error) {
+func (i *Initiator) checkLogin(path string, d *Disk, sessions map[string]session) (repeated bool, err error) {
 	all, err := i.readUses("*")
 	if err != nil {
 		return false, err
 	}
-	if own := all[path]; own != nil && own.Login != "" {
-		return true, nil
-	}
-	for _, u := range all {
-		shared := u.IQN == d.IQN && slices.ContainsFunc(u.Portals, func(p string) bool { return slices.Contains(d.Portals, p) })
-		if shared && u.Login != "" && u.Login != hashLogin(d) {
+	login := hashLogin(d)
+	for at, u := range all {
+		shared := u.IQN == d.IQN && slices.ContainsFunc(u.Portals, func(p string) bool { return sessions[p] != session{} })
+		if shared && at != path && u.Login != login {
 			return false, fmt.Errorf("another pod of this node is logged in to %s, by another initiator or password", d.IQN)
 		}
+		repeated = repeated || shared && at == path
 	}
-	return false, nil
+	return repeated, nil
 }
 
 // planUse returns the record of a pod that is being given the disk, with the sessions that will
@@ -73,7 +73,7 @@ func (i *Initiator) planUse(volume string, d *Disk, sessions map[string]session)
 	if err != nil {
 		return nil, err
 	}
-	u := &use{IQN: d.IQN, LUN: d.LUN, Portals: d.Portals}
+	u := &use{IQN: d.IQN, LUN: d.LUN, Portals: d.Portals, Login: hashLogin(d)}
 	for _, portal := range d.Portals {
 		if sessions[portal] == (session{}) || slices.ContainsFunc(others, func(o *use) bool { return slices.Contains(o.Begun, portal) }) {
 			u.Begun = append(u.Begun, portal)
