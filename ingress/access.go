@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/tg123/go-htpasswd"
+	"golang.org/x/crypto/bcrypt"
 	corev1 "k8s.io/api/core/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 
@@ -115,13 +116,13 @@ func (k *doorkeeper) findUsers(secret *corev1.Secret, usersAreKeys bool) (*userL
 
 // isTooCostly reports whether a hash asks for more work than is done for one password.
 func isTooCostly(hash string) bool {
-	f := strings.Split(hash, "$") // "", the kind, its cost, ...
-	if len(f) < 4 {
-		return false
+	if cost, err := bcrypt.Cost([]byte(hash)); err == nil {
+		return cost > maxBcryptCost
 	}
-	rounds, isSHA := strings.CutPrefix(f[2], "rounds=")
-	n, _ := strconv.ParseUint(strings.TrimPrefix(rounds, "+"), 10, 64) // 0 if it is no number, the highest if it is too long a one
-	return isSHA && n > maxSHARounds || strings.HasPrefix(f[1], "2") && n > maxBcryptCost
+	_, rounds, _ := strings.Cut(hash, "$rounds=")
+	rounds, _, _ = strings.Cut(rounds, "$")
+	n, _ := strconv.ParseInt(rounds, 10, 64) // 0 if it is no number, the highest if it is too long a one
+	return n > maxSHARounds
 }
 
 // readUsers reads a Secret in one of the forms that ingress-nginx has for them.

@@ -59,7 +59,7 @@ func newBackends(services serviceSource, machines *deadMachines, isInside func(n
 	dialer := net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second}
 	outside := dialer
 	outside.Control = func(_, address string, _ syscall.RawConn) error {
-		return checkOutside(address, func(a netip.Addr) bool { return isInside(a) || services.hasExternalAddress(a) })
+		return checkOutside(address, func(a netip.Addr) bool { return isInside(a) || services.hasAddress(a) })
 	}
 	return &backends{services: services, machines: machines, pods: newTransports(&dialer), outside: newTransports(&outside), tell: tell}
 }

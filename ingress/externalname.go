@@ -38,16 +38,16 @@ func checkOutside(address string, isInside func(netip.Addr) bool) error {
 	return nil
 }
 
-// hasExternalAddress reports whether a Service has a for clients outside of the cluster. The
-// machine's own kernel would lead a connection there to the pods.
-func (s serviceSource) hasExternalAddress(a netip.Addr) bool {
+// hasAddress reports whether a is a Service's, inside or outside of the cluster. The machine's own
+// kernel would lead a connection there to the pods.
+func (s serviceSource) hasAddress(a netip.Addr) bool {
 	is := func(text string) bool {
 		b, err := netip.ParseAddr(text)
 		return err == nil && b.Unmap() == a
 	}
 	all, _ := s.services.List(labels.Everything()) // an informer's lister does not fail
 	return slices.ContainsFunc(all, func(svc *corev1.Service) bool {
-		return slices.ContainsFunc(svc.Spec.ExternalIPs, is) ||
+		return slices.ContainsFunc(svc.Spec.ClusterIPs, is) || slices.ContainsFunc(svc.Spec.ExternalIPs, is) ||
 			slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool { return is(i.IP) })
 	})
 }

@@ -303,6 +303,7 @@ func TestAnExternalNameLeadsToNoAddressOfTheCluster(t *testing.T) {
 	m.becomes(t, "http://outside.example/", 200, "outside.example/ body for 127.0.0.1 upgrade=")
 	// The kernel would lead it to the pods of the Service, past their NetworkPolicies.
 	for _, theirs := range []*corev1.Service{
+		{Spec: corev1.ServiceSpec{ClusterIPs: []string{outside}}}, // of a range that was added later
 		{Spec: corev1.ServiceSpec{ExternalIPs: []string{outside}}},
 		{Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: outside}}}}},
 	} {

@@ -154,7 +154,7 @@ func TestAnIngressLetsInOnlyWhomItWants(t *testing.T) {
 		"auth": []byte("ann:$apr1$x1$uhX2KgV9yqWOmMPdsf3lT1\nbob:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n"), // both "password"
 	}}
 	costly := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "costly"}, Data: map[string][]byte{
-		"auth": []byte("ann:$2y$15$" + strings.Repeat("a", 53) + "\n"), // each step doubles the time, up to days
+		"auth": []byte("ann:$2y$15x" + strings.Repeat("a", 53) + "\n"), // each step doubles the time, up to days; bcrypt skips the x
 	}}
 	m := startMachine(t, append(newPods("web", startPod(t)), users,
 		annotated("open"),
