@@ -8,6 +8,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"skein.dev/skein/api/member"
 	"skein.dev/skein/apiserver/servertest"
 )
 
@@ -20,6 +21,11 @@ func TestAPoolHasNoAddressOfSomebodyElse(t *testing.T) {
 	}
 	node.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "192.0.2.11"}}
 	if _, err := f.Admin.CoreV1().Nodes().UpdateStatus(t.Context(), node, metav1.UpdateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	worker := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w", Labels: map[string]string{member.WorkerLabel: ""}}}
+	worker.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "192.0.2.65"}} // it writes what it likes
+	if _, err := f.Admin.CoreV1().Nodes().Create(t.Context(), worker, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	create := func(name, addresses string) error {

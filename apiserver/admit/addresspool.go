@@ -10,10 +10,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/apiserver/pkg/admission"
 
 	"skein.dev/skein/api/addresspool"
+	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 )
 
@@ -82,7 +84,7 @@ func (c Config) listForeignRanges(pool string) (out []foreignRange) {
 		}
 	}
 	for obj := range c.Reader.Each("/nodes", "") {
-		if n, ok := obj.(*corev1.Node); ok {
+		if n, ok := obj.(*corev1.Node); ok && !metav1.HasLabel(n.ObjectMeta, member.WorkerLabel) { // a worker writes what it likes
 			for _, a := range n.Status.Addresses {
 				machine(a.Address, n.Name)
 			}
