@@ -271,13 +271,16 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 func (s *snapshotSink) ID() string    { return s.meta.ID }
 func (s *snapshotSink) Cancel() error { return nil }
 
-// Close puts the snapshot in place.
+// Close puts the snapshot in place, unless a later one is there: one of the peer's own may end after
+// one from the leader. Raft's store of files, which peers use, goes by the index, too.
 func (s *snapshotSink) Close() error {
 	return s.disk.write(func() error {
 		s.meta.Size = int64(len(s.data))
 		s.disk.diskContents.mu.Lock()
 		defer s.disk.diskContents.mu.Unlock()
-		s.disk.snapshot = &s.snapshot
+		if have := s.disk.snapshot; have == nil || have.meta.Index <= s.meta.Index {
+			s.disk.snapshot = &s.snapshot
+		}
 		return nil
 	})
 }
