@@ -5,11 +5,15 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"time"
 
 	"skein.dev/skein/api/sleep"
 )
+
+// peersPerCore is how many peers a machine carries. Fifty on two cores do not come to rest.
+const peersPerCore = 13
 
 // onMany lets a mesh of one grow by peers that run no pods, and reports at each size what they
 // cost the first one, which leads the store.
@@ -27,6 +31,9 @@ func (b *bench) onMany(ctx context.Context, l *lab) error {
 	}
 	peers := 1
 	for _, size := range []int{3, 10, 25, 50, 100} {
+		if size > peersPerCore*runtime.NumCPU() {
+			break
+		}
 		for ; peers < size; peers++ {
 			if err := l.joinHollow(ctx, first.Peers[0].Address, peers); err != nil {
 				return err
