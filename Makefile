@@ -29,7 +29,7 @@ build: deps programs ## build bin/skein with its programs
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/skein ./cmd/skein
 
 images: deps ## build the example images into build/images
-	$(GO) run ./examples/images build/images
+	$(AS_BUILT) $(GO) run ./examples/images build/images
 
 up: build images ## a mesh of three peers on this machine, ready to use
 	@bin/skein lab up --peers 3 --images build/images
@@ -45,6 +45,7 @@ GOTEST = $(GO) test -vet=off
 test: build images ## all tests, with the race detector; those that run containers or a mesh last, one at a time
 	$(GOTEST) -race -timeout 40m $$($(GO) list ./... | grep -vE '/(engine|kubelet/real|lab|tests/e2e)$$')
 	$(AS_BUILT) $(GOTEST) ./gossip # all its seeds; few of them run under the race detector
+	$(AS_BUILT) $(GOTEST) ./tests/sim -run TestHistories # likewise
 	$(GOTEST) -race -timeout 40m -count 1 -p 1 $(ALONE)
 
 test-vm: RUN ?= TestVM
@@ -55,11 +56,12 @@ sim: ## SEEDS=500 histories of simulated meshes under faults
 	SKEIN_SIM_SEEDS=$(or $(SEEDS),500) $(GOTEST) -timeout 8h ./tests/sim -run TestHistories
 
 chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED=n has the same ones again
-	$(GO) run ./tests/chaos -minutes $(or $(MINUTES),30) $(if $(SEED),-seed $(SEED))
+	$(AS_BUILT) $(GO) run ./tests/chaos -minutes $(or $(MINUTES),30) $(if $(SEED),-seed $(SEED))
 
 nightly: test-vm clients ecosystem conformance conformance-storage chaos ## what is too long for CI: run it before a release
 	NIGHTLY=1 $(GOTEST) -run TestLargeMesh ./gossip
 	NIGHTLY=1 $(GOTEST) -timeout 10m -count 1 -run TestAHumanWhoIsWrong ./tests/e2e # it shows that the test of fencing would see two writers
+	$(AS_BUILT) $(GO) run ./tests/chaos -unfenced # and so would chaos
 
 bench: build images ## figures: start, pods, memory, idle writes, requests, DNS
 	$(GO) run ./tests/bench
