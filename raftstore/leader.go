@@ -141,7 +141,7 @@ func (s *Store) leadTerm(ctx context.Context) bool {
 // that earlier leaders have left in the log (Raft thesis, 3.6.2); when it is
 // applied, so are those. The very first leader then founds the cluster.
 func (s *Store) startTerm(ctx context.Context, t *leaderTerm) {
-	for s.raft.Barrier(time.Second).Error() != nil {
+	for awaitFuture(ctx, s.raft.Barrier(time.Second)) != nil {
 		select {
 		case <-ctx.Done():
 			return

@@ -39,7 +39,7 @@ func (s *Store) takeSnapshots(ctx context.Context) {
 			wait = snapshotCheck
 			continue
 		}
-		if err := s.Snapshot(); err != nil {
+		if _, err := s.snapshotNow(ctx); err != nil && ctx.Err() == nil {
 			s.log.WarnContext(ctx, "could not take a snapshot", "err", err, "retryAfter", wait)
 			continue
 		}
@@ -49,7 +49,7 @@ func (s *Store) takeSnapshots(ctx context.Context) {
 
 // Snapshot writes the state as a snapshot now and cuts the log behind it.
 func (s *Store) Snapshot() error {
-	_, err := s.snapshotNow()
+	_, err := s.snapshotNow(context.Background()) //nolint:forbidigo // its callers wait for the end
 	return err
 }
 
@@ -60,7 +60,7 @@ func (s *Store) WriteSnapshot(ctx context.Context, w io.Writer) (rev store.Revis
 	if err != nil {
 		return 0, err
 	}
-	taken, err := s.snapshotNow()
+	taken, err := s.snapshotNow(ctx)
 	if err != nil {
 		return 0, fmt.Errorf("take a snapshot: %w", err)
 	}
@@ -75,7 +75,7 @@ func (s *Store) WriteSnapshot(ctx context.Context, w io.Writer) (rev store.Revis
 	return view.Revision(), nil
 }
 
-func (s *Store) snapshotNow() (raft.SnapshotFuture, error) {
+func (s *Store) snapshotNow(ctx context.Context) (raft.SnapshotFuture, error) {
 	entries, size := s.disk.entryCount.Load(), s.disk.byteCount.Load()
 	if entries > 0 {
 		err := s.reloadRaftConfig(func(rc *raft.ReloadableConfig) {
@@ -87,7 +87,7 @@ func (s *Store) snapshotNow() (raft.SnapshotFuture, error) {
 	}
 	grown := s.disk.bytesSinceSnapshot.Load()
 	taken := s.raft.Snapshot()
-	if err := taken.Error(); err != nil {
+	if err := awaitFuture(ctx, taken); err != nil {
 		return nil, err
 	}
 	s.disk.bytesSinceSnapshot.Add(-grown)

@@ -30,7 +30,10 @@ func (s *Store) reconcileVoters(ctx context.Context, t *leaderTerm) {
 			return s.reads.confirmTerm(ctx, id, t.number)
 		})
 		if c != (decide.Change{}) {
-			err := s.applyChange(c)
+			err := s.applyChange(ctx, c)
+			if ctx.Err() != nil {
+				return
+			}
 			if err == nil {
 				s.log.InfoContext(ctx, "changed the store's servers", "change", string(c.Kind), "server", string(c.ID))
 				continue
@@ -87,7 +90,7 @@ func (s *Store) judgeMembers(t *leaderTerm, now time.Time) []Member {
 // The address of a server stays the one with which it was added: raft v1.7.3 races
 // with itself when an address is changed under it, and peers are dialled where
 // [membership.addressOf] says.
-func (s *Store) applyChange(c decide.Change) error {
+func (s *Store) applyChange(ctx context.Context, c decide.Change) error {
 	id := raft.ServerID(c.ID)
 	addr, _ := s.members.addressOf(c.ID)
 	at := raftAddress(c.ID, addr)
@@ -109,10 +112,23 @@ func (s *Store) applyChange(c decide.Change) error {
 	case decide.Transfer:
 		f = s.raft.LeadershipTransferToServer(id, at)
 	}
-	if err := f.Error(); err != nil {
+	if err := awaitFuture(ctx, f); err != nil {
 		return fmt.Errorf("%s %s: %w", c.Kind, c.ID, err)
 	}
 	return nil
+}
+
+// awaitFuture returns the result of f, or the error of ctx. Raft answers nothing while it cannot
+// write down a new term, and that ends only with [Store.Close], which comes after [Store.Run].
+func awaitFuture(ctx context.Context, f raft.Future) error {
+	result := make(chan error, 1)
+	go func() { result <- f.Error() }()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // A peer that stops waits for so long for another to vote in its place, and for the
@@ -189,5 +205,7 @@ func (s *Store) TransferLeadership() error {
 	if transferee == "" {
 		return nil
 	}
-	return s.applyChange(decide.Change{Kind: decide.Transfer, ID: transferee})
+	ctx, cancel := context.WithTimeout(context.Background(), handOverTimeout) //nolint:forbidigo // it is for peers whose context has ended
+	defer cancel()
+	return s.applyChange(ctx, decide.Change{Kind: decide.Transfer, ID: transferee})
 }

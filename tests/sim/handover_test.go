@@ -169,3 +169,27 @@ func TestADiskThatTakesASnapshotWorksAgain(t *testing.T) {
 		}
 	})
 }
+
+// Raft answers nobody while it cannot write down a new term, such as that of the leader's own
+// successor: not who waits for a change of the servers either.
+func TestALeaderWhoseDiskFailsCanBeStopped(t *testing.T) {
+	scenario(t, 5, 5, func(t *testing.T, m *mesh) {
+		t.Helper()
+		l := m.leader()
+		followers := withoutID(m.peers[l].running().Status().Voters, m.peers[l].id)
+		for _, p := range m.peers {
+			if slices.Contains(followers[:3], p.id) { // the last one is the successor
+				p.drive.setSync(10 * time.Second)
+			}
+		}
+		m.addPeer()
+		m.startPeer(5)
+		time.Sleep(time.Second)
+		drive := m.peers[l].drive
+		drive.failWith(syscall.EIO)
+		repair := time.AfterFunc(time.Minute, func() { drive.failWith(nil) })
+		if m.stopPeer(l); !repair.Stop() {
+			t.Error("it stops only when its disk works again")
+		}
+	})
+}
