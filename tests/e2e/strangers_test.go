@@ -130,6 +130,13 @@ func daemonMemory(t *testing.T, peer string) int64 {
 
 func TestAThousandStrangersAreNotNoticed(t *testing.T) {
 	healthy(t)
+	eventually(t, "the roles are spread, which an earlier test's faults have undone", 2*time.Minute, func() error {
+		m, err := meshStatus(t.Context(), client(t, "p3"))
+		if err == nil && m.Leaders.Scheduler == m.Leaders.Controllers {
+			err = fmt.Errorf("leaders are %v", m.Leaders)
+		}
+		return err
+	})
 	leaders := func() string {
 		m, err := meshStatus(t.Context(), client(t, "p3"))
 		if err != nil {
