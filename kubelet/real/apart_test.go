@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -164,19 +165,30 @@ func attach(t *testing.T, name string, ex remotecommand.Executor, o remotecomman
 	}
 	go func() { _, _ = io.WriteString(write, input) }() // fails only with the test
 	err := ex.StreamWithContext(ctx, o)
-	if !strings.Contains(seen.got.String(), want) {
-		t.Errorf("%s: %v, got %q, want %q", name, err, seen.got.String(), want)
+	if got := seen.String(); !strings.Contains(got, want) {
+		t.Errorf("%s: %v, got %q, want %q", name, err, got, want)
 	}
 }
 
-// watched collects output and says when what is wanted has come.
+// watched collects output and says when what is wanted has come. A stream whose context has
+// ended still writes for a moment after StreamWithContext has returned.
 type watched struct {
-	got   bytes.Buffer
 	want  string
 	found func()
+
+	mu  sync.Mutex // guards got
+	got bytes.Buffer
+}
+
+func (w *watched) String() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.got.String()
 }
 
 func (w *watched) Write(b []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	n, err := w.got.Write(b)
 	if strings.Contains(w.got.String(), w.want) {
 		w.found()
