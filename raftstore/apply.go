@@ -77,7 +77,7 @@ func (r *raftFSM) Restore(in io.ReadCloser) error {
 		r.rolesChanged.wakeAll()
 		r.applied.wakeReached(after)
 	}
-	return nil
+	return r.disk.dropEntriesBeforeGap()
 }
 
 // raftSnapshot is a snapshot of the machine that raft writes to its storage.

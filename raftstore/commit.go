@@ -132,7 +132,7 @@ func (c *committer) startEntries() {
 		go func() { // raft takes the entry when its disk is done with the last one
 			defer c.running.Done()
 			f := c.raft.Apply(entry, 5*time.Second)
-			err := c.waitForEntry(f)
+			err := waitForFuture(f, c.raftEnded)
 			if err == nil {
 				if a, ok := f.Response().(fsm.Applied); ok {
 					err = a.Err
@@ -147,24 +147,6 @@ func (c *committer) startEntries() {
 			c.mu.Unlock()
 			c.startEntries()
 		}()
-	}
-}
-
-// waitForEntry returns what became of an entry. Raft never answers for one that it was given
-// while it shut down.
-func (c *committer) waitForEntry(f raft.ApplyFuture) error {
-	result := make(chan error, 1)
-	go func() { result <- f.Error() }()
-	select {
-	case err := <-result:
-		return err
-	case <-c.raftEnded:
-	}
-	select {
-	case err := <-result:
-		return err
-	default:
-		return raft.ErrRaftShutdown
 	}
 }
 

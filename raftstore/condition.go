@@ -34,6 +34,8 @@ type Condition struct {
 	Leaderless time.Duration `json:"leaderless,omitempty"`
 	// Diverged are the peers whose data differ from its own, if it leads.
 	Diverged []member.ServerID `json:"diverged,omitempty"`
+	// Reached are the peers to which a witness is connected.
+	Reached []member.ServerID `json:"reached,omitempty"`
 	// Votes says for each server whether it votes and why, if this one leads.
 	Votes map[member.ServerID]string `json:"votes,omitempty"`
 }
@@ -81,7 +83,7 @@ func (s *Store) FailingDisks(ctx context.Context) map[member.Name]bool {
 	}
 	out := map[member.Name]bool{}
 	for id, fails := range failing {
-		if name, ok := s.members.nameOf(id); ok {
+		if name, ok := s.members.nameOf(id); ok && !id.IsWitness() {
 			out[name] = fails
 		}
 	}
@@ -99,14 +101,34 @@ func (s *Store) localCondition() Condition {
 	if s.raft.State() != raft.Leader {
 		c.Leaderless = time.Since(s.raft.LastContact())
 	}
-	c.LogEnd.Index = s.raft.LastIndex()
-	c.LogEnd.Term, _ = strconv.ParseUint(s.raft.Stats()["last_log_term"], 10, 64) // raft tells it in no other way
 	if t := s.term.Load(); t != nil {
 		c.Votes = s.assessVoters(t).Explain()
 	}
-	var fs syscall.Statfs_t
-	if s.cfg.Dir != "" && syscall.Statfs(s.cfg.Dir, &fs) == nil {
-		c.Free, c.Size = fs.Bavail*uint64(fs.Bsize), fs.Blocks*uint64(fs.Bsize)
+	if s.cfg.ListReached != nil {
+		c.Reached = s.cfg.ListReached()
 	}
+	c.LogEnd = s.logEnd()
+	c.Free, c.Size = s.diskSpace()
 	return c
+}
+
+// logEnd returns where the log ends, or the snapshot if no entry follows that.
+func (s *Store) logEnd() member.LogEnd {
+	stats := s.raft.Stats() // raft tells the terms in no other way
+	read := func(name string) uint64 {
+		n, _ := strconv.ParseUint(stats[name], 10, 64)
+		return n
+	}
+	return member.LogEnd{
+		Index: max(read("last_log_index"), read("last_snapshot_index")), Term: max(read("last_log_term"), read("last_snapshot_term")),
+	}
+}
+
+// diskSpace returns bytes of the file system with the data; 0: unknown.
+func (s *Store) diskSpace() (free, size uint64) {
+	var fs syscall.Statfs_t
+	if s.cfg.Dir == "" || syscall.Statfs(s.cfg.Dir, &fs) != nil {
+		return 0, 0
+	}
+	return fs.Bavail * uint64(fs.Bsize), fs.Blocks * uint64(fs.Bsize)
 }

@@ -73,6 +73,11 @@ type Config struct {
 	Declines []role.Name
 	// Raft connects peers for raft's messages, PeerRPC for all others.
 	Raft, PeerRPC Network
+	// WitnessKeys returns secrets of 32 bytes that all full peers have: the first one encrypts
+	// what a witness is sent, all decrypt what comes back from it. Nil: no witness gets entries.
+	WitnessKeys func() [][]byte
+	// ListReached returns the peers to which a witness is connected, for its [Condition]; may be nil.
+	ListReached func() []member.ServerID
 	// Log is nil to discard.
 	Log *slog.Logger
 	// Limits bound the history.
@@ -82,7 +87,7 @@ type Config struct {
 	OnTrial func() bool
 	// Timing paces elections and reports.
 	Timing Timing
-	// SnapshotBytes of log make a snapshot; 0: 64 MiB.
+	// SnapshotBytes of log make a snapshot; 0: 64 MiB, of a witness 8.
 	SnapshotBytes int
 	// Queue is the most proposals that may wait on this peer; 0: 4,096.
 	Queue int
@@ -104,6 +109,9 @@ func (c Config) withDefaults() (Config, error) {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	c.Address = cmp.Or(c.Address, "none")
+	if c.ServerID.IsWitness() {
+		c.SnapshotBytes = cmp.Or(c.SnapshotBytes, witnessSnapshotBytes)
+	}
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 64<<20)
 	c.Queue = cmp.Or(c.Queue, 4096)
 	c.Limits.Age = cmp.Or(c.Limits.Age, 5*time.Minute)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"path/filepath"
 	"sync/atomic"
@@ -89,6 +90,11 @@ type disk struct {
 	log     *slog.Logger
 	closed  chan struct{}
 	raft    atomic.Pointer[raft.Raft]
+	cache   *raft.LogCache // in front of this disk: raft reads and writes through it
+
+	// A witness keeps the entries from keepFrom on, unless the log has grown by keepBytes.
+	keepFrom  atomic.Uint64
+	keepBytes atomic.Int64
 
 	provenCommit atomic.Uint64 // what was known to be committed when the peer started
 	truncated    atomic.Bool   // the log's end was deleted, and nothing stored since
@@ -137,13 +143,42 @@ func (d *disk) GetLog(i uint64, l *raft.Log) error { return d.storage.Logs.GetLo
 // DeleteRange implements [raft.LogStore].
 func (d *disk) DeleteRange(from, to uint64) error {
 	last, err := d.LastIndex()
-	if err == nil {
-		err = d.storage.Logs.DeleteRange(from, to)
+	if keep := d.oldestNeeded(); keep > 0 && to < last { // raft cuts behind a snapshot
+		to = min(to, keep-1)
 	}
+	if err != nil || last == 0 || to < from {
+		return err
+	}
+	err = d.storage.Logs.DeleteRange(from, to)
 	if err == nil && to >= last {
 		d.truncated.Store(true)
 	}
 	return err
+}
+
+// oldestNeeded returns the index of the oldest entry that is kept for other peers, 0 if none is.
+func (d *disk) oldestNeeded() uint64 {
+	if d.bytesSinceSnapshot.Load() >= d.keepBytes.Load() {
+		return 0
+	}
+	return d.keepFrom.Load()
+}
+
+// dropEntriesBeforeGap deletes the whole log if it ends before the newest snapshot, which then came
+// from a leader. Raft would keep it, though its end may never have been committed, and as a leader
+// send it to peers that lag, as if it were.
+func (d *disk) dropEntriesBeforeGap() error {
+	snaps, err := d.storage.Snapshots.List()
+	first, err1 := d.FirstIndex()
+	last, err2 := d.LastIndex()
+	if err = errors.Join(err, err1, err2); err == nil && len(snaps) > 0 && last > 0 && last < snaps[0].Index {
+		err = d.cache.DeleteRange(first, last)
+		d.truncated.Store(false) // raft goes on from the snapshot
+	}
+	if err != nil {
+		return fmt.Errorf("remove the log before the leader's snapshot: %w", err)
+	}
+	return nil
 }
 
 // StoreLog implements [raft.LogStore].
@@ -156,6 +191,14 @@ func (d *disk) commitIndex() uint64 {
 		return max(r.CommitIndex(), d.provenCommit.Load())
 	}
 	return d.provenCommit.Load()
+}
+
+// currentTerm returns raft's term, 0 while it starts.
+func (d *disk) currentTerm() uint64 {
+	if r := d.raft.Load(); r != nil {
+		return r.CurrentTerm()
+	}
+	return 0
 }
 
 // StoreLogs implements [raft.LogStore]. The entries are copied, because raft is
@@ -257,10 +300,16 @@ func (d *disk) readCommitIndex() (uint64, error) {
 	return min(max(saved, marked), last), nil
 }
 
+// stateMachine is what a disk is read into.
+type stateMachine interface {
+	Apply(index uint64, entry []byte) fsm.Applied
+	Restore(snapshot io.Reader) error
+}
+
 // replayLog brings m to the newest state that the storage alone can prove: the newest
 // readable snapshot and the committed entries after it; or with all entries, committed
 // or not.
-func (d *disk) replayLog(m *fsm.Machine, all bool) error {
+func (d *disk) replayLog(m stateMachine, all bool) error {
 	snaps, err := d.storage.Snapshots.List()
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
@@ -299,7 +348,9 @@ func (d *disk) replayLog(m *fsm.Machine, all bool) error {
 			return fmt.Errorf("read log entry %d: %w", i, markDataLost(err))
 		}
 		if l.Type == raft.LogCommand && (all || i <= commit) {
-			m.Apply(i, l.Data)
+			if err := m.Apply(i, l.Data).Err; errors.Is(err, fsm.ErrMalformed) { // bbolt has no checksums
+				return fmt.Errorf("read log entry %d: %w", i, errors.Join(ErrLost, err))
+			}
 		}
 		if i > newest {
 			size += len(l.Data)
@@ -313,7 +364,7 @@ func (d *disk) replayLog(m *fsm.Machine, all bool) error {
 // returns the index of that snapshot, 0 if there is none, and the errors of newer
 // ones. The log may have a gap before that index, where the snapshot came from a
 // leader; the machine's own index is that of a command, which may lie in the gap.
-func (d *disk) restoreNewestSnapshot(m *fsm.Machine, snaps []*raft.SnapshotMeta) (uint64, error) {
+func (d *disk) restoreNewestSnapshot(m stateMachine, snaps []*raft.SnapshotMeta) (uint64, error) {
 	var why error
 	for _, meta := range snaps {
 		_, r, err := d.storage.Snapshots.Open(meta.ID)

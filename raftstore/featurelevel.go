@@ -26,7 +26,7 @@ func (s *Store) raiseFeatureLevel(ctx context.Context, t *leaderTerm) {
 		if st.Level >= s.cfg.Limits.FeatureLevel {
 			return
 		}
-		if common := s.reports.CommonFeatureLevel(servers); common > st.Level && st.Incarnation != "" {
+		if common := s.reports.CommonFeatureLevel(fullServers(servers)); common > st.Level && st.Incarnation != "" {
 			s.log.InfoContext(ctx, "all peers have a program that knows more: the mesh uses it", "featureLevel", common)
 			s.commitCommand(ctx, fsm.Command{Level: common})
 		}

@@ -1,6 +1,7 @@
 package raftstore_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -282,4 +283,24 @@ func TestQueueIsBounded(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 	stop()
+}
+
+// The machine would skip such an entry, and the write with it.
+func TestAnOlderEntryThatIsDamagedIsNotSkipped(t *testing.T) {
+	dir := t.TempDir()
+	s, stop := onFiles(t, dir)
+	put(t, s, "/k", "as it was written")
+	stop()
+	path := filepath.Join(dir, "raft.db")
+	image, err := os.ReadFile(path)
+	if err == nil {
+		err = os.WriteFile(path, bytes.ReplaceAll(image, []byte("as it was written"), []byte("as it has rotted.")), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err = raftstore.Open(raftstore.Config{Dir: dir, Name: "p"})
+	if !errors.Is(err, raftstore.ErrLost) {
+		t.Errorf("open: %v, and the key is %v", errors.Join(err, s.Close()), s.Local().Get("/k"))
+	}
 }

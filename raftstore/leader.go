@@ -37,9 +37,12 @@ func (l *leaderTracker) leaderlessFor() time.Duration {
 	return 0
 }
 
-// leaderID returns "" while no leader is known.
+// leaderID returns "" while no leader is known, or a witness leads: it can be asked for nothing.
 func (l *leaderTracker) leaderID() member.ServerID {
 	_, id := l.raft.LeaderWithID()
+	if member.ServerID(id).IsWitness() {
+		return ""
+	}
 	return member.ServerID(id)
 }
 

@@ -33,17 +33,34 @@ type raftStream struct {
 	self    raft.ServerAddress
 	members *membership
 	log     *slog.Logger
+
+	witnesses chan net.Conn // what Accept has for [witnessStream]
 }
 
-// Accept implements [net.Listener]; it returns the connections of members only.
+func newRaftStream(s *Store) *raftStream {
+	return &raftStream{
+		closed: s.closed, network: s.cfg.Raft, self: raftAddress(s.cfg.ServerID, s.cfg.Address), members: s.members, log: s.log,
+		witnesses: make(chan net.Conn),
+	}
+}
+
+// Accept implements [net.Listener]; it returns the connections of full peers that are members.
 func (s *raftStream) Accept() (net.Conn, error) {
 	for {
 		c, err := s.network.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
-		if m := admitMember(c, s.members, s.log); m != nil {
+		switch m := admitMember(c, s.members, s.log); {
+		case m == nil:
+		case !m.id.IsWitness():
 			return mutedConn{m, s.closed}, nil
+		default:
+			select {
+			case s.witnesses <- mutedConn{m, s.closed}:
+			case <-s.closed:
+				_ = c.Close()
+			}
 		}
 	}
 }
@@ -71,6 +88,22 @@ func (s *raftStream) Dial(address raft.ServerAddress, timeout time.Duration) (ne
 	}
 	return mutedConn{c, s.closed}, nil
 }
+
+// witnessStream yields the connections of witnesses that its raftStream has accepted.
+type witnessStream struct{ *raftStream }
+
+// Accept implements [net.Listener].
+func (s witnessStream) Accept() (net.Conn, error) {
+	select {
+	case c := <-s.witnesses:
+		return c, nil
+	case <-s.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements [net.Listener]; the listener is the raftStream's to close.
+func (witnessStream) Close() error { return nil }
 
 // mutedConn writes nothing once the store is closed: what raft would send then may
 // rest on a vote that was never written to disk.

@@ -118,6 +118,9 @@ func (l *peerRPC) startConn(c *rpcConn, read func()) bool {
 // callPeer calls a peer and waits for its reply. An errUndelivered says that the peer
 // has not received the call.
 func (l *peerRPC) callPeer(ctx context.Context, to member.ServerID, kind callKind, payload []byte) ([]byte, error) {
+	if !isCallAllowed(kind, l.members.self.ServerID, to) {
+		return nil, errors.Join(errUndelivered, errRefused)
+	}
 	c, err := l.connectTo(ctx, to)
 	if err != nil {
 		return nil, errors.Join(errUndelivered, err)

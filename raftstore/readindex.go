@@ -37,7 +37,7 @@ type readIndexer struct {
 func newReadIndexer(s *Store) *readIndexer {
 	r := &readIndexer{
 		self: s.cfg.ServerID, raft: s.raft, members: s.members, peerRPC: s.peerRPC, leader: s.leader,
-		machine: s.machine, logs: s.logCache, term: &s.term,
+		machine: s.machine, logs: s.disk.cache, term: &s.term,
 	}
 	timeout := 2 * s.cfg.Timing.Election
 	r.asLeader = newReadRounds(timeout, s.closed, r.confirmCommitIndex)

@@ -77,7 +77,9 @@ func (s *Store) sendReport(ctx context.Context, leader member.ServerID) {
 		if b, err = json.Marshal(rep); err == nil {
 			ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.ReportInterval)
 			defer cancel()
-			if b, err = s.peerRPC.callPeer(ctx, leader, callReport, b); len(b) > 0 {
+			if b, err = s.peerRPC.callPeer(ctx, leader, callReport, b); s.isWitness() {
+				s.keepEntriesFrom(b)
+			} else if len(b) > 0 {
 				s.abandonReplica(ctx)
 			}
 		}
@@ -95,6 +97,9 @@ func (s *Store) handleReport(ctx context.Context, from member.ServerID, rep deci
 	if s.term.Load() == nil {
 		return nil, errNotLeader
 	}
+	if from.IsWitness() {
+		return s.handleWitnessReport(from, rep), nil
+	}
 	s.reports.Add(from, rep, s.raft.CommitIndex(), time.Now(), 2*s.cfg.Timing.RoleTimeout)
 	s.reported.wakeAll()
 	hash, ok := s.machine.HashAt(rep.Revision)
@@ -106,7 +111,7 @@ func (s *Store) handleReport(ctx context.Context, from member.ServerID, rep deci
 			"server", string(from), "revision", int64(rep.Revision),
 			"want", fmt.Sprintf("%016x", hash), "got", fmt.Sprintf("%016x", rep.Hash))
 	}
-	peerWrong, leaderWrong := s.reports.JudgeDivergence(from, s.cfg.ServerID, s.members.voterIDs(), rep.Revision)
+	peerWrong, leaderWrong := s.reports.JudgeDivergence(from, s.cfg.ServerID, s.listJudges(), rep.Revision)
 	if leaderWrong {
 		s.abandonReplica(ctx)
 	}

@@ -7,35 +7,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// singleVoterTransport lets the only voter of a cluster lead at once: it has no
-// other to wait for, and `skein up` should not take the time of an election. Its
-// first message to raft is TimeoutNow, with which a leader that hands over has its
-// successor stand for election.
-type singleVoterTransport struct {
-	*raft.NetworkTransport
-	rpcs chan raft.RPC
-}
-
-// Consumer implements [raft.Transport].
-func (e *singleVoterTransport) Consumer() <-chan raft.RPC { return e.rpcs }
-
-// triggerElection sends that message, then passes on the messages of other peers
-// until done is closed.
-func (e *singleVoterTransport) triggerElection(done <-chan struct{}) {
-	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
-	e.rpcs <- raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: header}, RespChan: make(chan raft.RPCResponse, 1)}
-	for {
-		select {
-		case <-done:
-			return
-		case rpc := <-e.NetworkTransport.Consumer():
-			select {
-			case e.rpcs <- rpc:
-			case <-done:
-				return
-			}
-		}
+// skipElectionTimeout has the only voter of a cluster lead at once: there is no other for whose
+// heartbeat it could wait, and `skein up` should not take the time of an election.
+func (s *Store) skipElectionTimeout(rc *raft.Config, t *peerTransport) error {
+	only, err := s.isOnlyVoter(*rc, t)
+	if err == nil && only {
+		t.triggerElection()
 	}
+	return err
 }
 
 // isOnlyVoter reports whether this peer is the only voter of the configuration on

@@ -35,7 +35,7 @@ func (s *Store) takeSnapshots(ctx context.Context) {
 		case <-time.After(wait):
 		}
 		wait = min(2*wait, snapshotRetryMax)
-		if s.disk.bytesSinceSnapshot.Load() < int64(s.cfg.SnapshotBytes) {
+		if !s.isSnapshotDue() {
 			wait = snapshotCheck
 			continue
 		}

@@ -21,6 +21,9 @@ import (
 // Store is one peer's replica of the cluster's data. It implements
 // [store.Store]. Open starts raft; Run does all else, and until it runs
 // proposals and linearizable reads wait.
+//
+// With the server id of a witness it only votes and keeps the log (witness.go): its data stay
+// empty, and it serves neither proposals nor reads.
 type Store struct {
 	cfg Config
 	log *slog.Logger
@@ -29,7 +32,6 @@ type Store struct {
 	disk      *disk
 	machine   *fsm.Machine
 	raft      *raft.Raft
-	logCache  *raft.LogCache
 	transport raft.Transport
 	applied   *appliedWaiters
 	watches   *watchHub
@@ -96,6 +98,10 @@ func Open(c Config) (*Store, error) {
 		members: newMembership(Member{ServerID: c.ServerID, Name: c.Name, Address: c.Address, Declines: c.Declines}),
 	}
 	s.disk = &disk{storage: c.Storage, log: c.Log, closed: s.closed}
+	if s.isWitness() {
+		s.disk.keepFrom.Store(1) // until a leader says who needs what
+		s.boundBacklog()
+	}
 	if err := s.startRaft(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open store: %w", err), c.Storage.Close())
 	}
@@ -110,7 +116,7 @@ func (s *Store) startRaft() error {
 		return err
 	}
 	s.machine = fsm.New(s.cfg.Limits)
-	if err := s.disk.replayLog(s.machine, false); err != nil {
+	if err := s.replayLog(); err != nil {
 		return err
 	}
 	s.meshTime.advanceTo(s.machine.State().Clock)
@@ -120,28 +126,23 @@ func (s *Store) startRaft() error {
 	s.proposer = newProposer(s.cfg.ServerID, boot, s.cfg.Queue)
 	s.peerRPC = newPeerRPC(s.cfg.PeerRPC, s.members, s.handleCall, s.log)
 	s.transport = s.newTransport()
-	if s.logCache, err = raft.NewLogCache(64, s.disk); err != nil {
-		return fmt.Errorf("make log cache: %w", err)
-	}
 	rc := s.cfg.raftConfig()
 	rc.NotifyCh = s.leadership
 	if err := s.bootstrapCluster(rc); err != nil {
 		return err
 	}
-	if err := s.skipElectionTimeout(rc); err != nil {
-		return err
-	}
 	transport := s.transport
-	if t, ok := transport.(raftTransport); ok {
+	if t, ok := transport.(*peerTransport); ok {
+		if err := s.skipElectionTimeout(rc, t); err != nil {
+			return err
+		}
+		go t.passMessagesOn(s.closed)
 		transport = &gatedTransport{
 			raftTransport: t, replicatesTo: s.replicatesTo, closed: s.closed, pause: s.cfg.Timing.ReportInterval,
 			unreachable: map[raft.ServerID]chan struct{}{},
 		}
 	}
-	s.raft, err = raft.NewRaft(rc, &raftFSM{
-		disk: s.disk, machine: s.machine, proposer: s.proposer, applied: s.applied, watches: s.watches,
-		expiries: s.expiries, pusher: s.commitPush, meshTime: s.meshTime, rolesChanged: s.rolesChanged,
-	}, s.logCache, s.disk, s.cfg.Storage.Snapshots, transport)
+	s.raft, err = raft.NewRaft(rc, s.newFSM(), s.disk.cache, s.disk, s.cfg.Storage.Snapshots, transport)
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
@@ -158,40 +159,39 @@ func (s *Store) startRaft() error {
 	return nil
 }
 
+// replayLog brings the machine to what the disk proves, and readies the disk for raft.
+func (s *Store) replayLog() (err error) {
+	var into stateMachine = s.machine
+	if s.isWitness() {
+		into = noState{}
+	}
+	if err := s.disk.replayLog(into, false); err != nil {
+		return err
+	}
+	if s.disk.cache, err = raft.NewLogCache(64, s.disk); err != nil {
+		return fmt.Errorf("make log cache: %w", err)
+	}
+	return s.disk.dropEntriesBeforeGap()
+}
+
+func (s *Store) newFSM() raft.FSM {
+	if s.isWitness() {
+		return witnessFSM{s.disk}
+	}
+	return &raftFSM{
+		disk: s.disk, machine: s.machine, proposer: s.proposer, applied: s.applied, watches: s.watches,
+		expiries: s.expiries, pusher: s.commitPush, meshTime: s.meshTime, rolesChanged: s.rolesChanged,
+	}
+}
+
 // newTransport returns the transport for raft's messages; a store without a network
 // has one that reaches no peer.
 func (s *Store) newTransport() raft.Transport {
-	self := raftAddress(s.cfg.ServerID, s.cfg.Address)
 	if s.cfg.Raft.Listener == nil {
-		_, t := raft.NewInmemTransport(self)
+		_, t := raft.NewInmemTransport(raftAddress(s.cfg.ServerID, s.cfg.Address))
 		return t
 	}
-	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		ServerAddressProvider: s.members, Logger: newRaftLogger(s.log), MaxPool: maxPooledConns, Timeout: 5 * time.Second,
-		// No pipelining: in raft v1.7.3 its sender waits for ever for a
-		// decoder that has ended, when a follower refuses one of two
-		// messages in flight. That follower gets no entry any more, and
-		// Shutdown never returns. Entries are batched anyway.
-		MaxRPCsInFlight:         1,
-		Stream:                  &raftStream{closed: s.closed, network: s.cfg.Raft, self: self, members: s.members, log: s.log},
-		MsgpackUseNewTimeFormat: true,
-	})
-}
-
-// skipElectionTimeout has a single voter lead at once: there is no other for whose
-// heartbeat it could wait.
-func (s *Store) skipElectionTimeout(rc *raft.Config) error {
-	n, ok := s.transport.(*raft.NetworkTransport)
-	if !ok {
-		return nil
-	}
-	only, err := s.isOnlyVoter(*rc, s.transport)
-	if err == nil && only {
-		t := &singleVoterTransport{NetworkTransport: n, rpcs: make(chan raft.RPC, 1)}
-		s.transport = t
-		go t.triggerElection(s.closed)
-	}
-	return err
+	return newPeerTransport(s)
 }
 
 // bootstrapCluster founds a cluster of this one peer, if that was asked for and the
@@ -219,10 +219,13 @@ func (s *Store) Run(ctx context.Context) error {
 	defer cancel()
 	var all sync.WaitGroup
 	defer all.Wait()
-	for _, part := range []func(context.Context){
-		s.sendProposals, s.reads.asLeader.run, s.reads.asFollower.run, s.quorum.run,
-		s.sendReports, s.runLeadership, s.watchLeader, s.replaceSilentLeader, s.takeSnapshots, s.verifyReplica,
-	} {
+	parts := []func(context.Context){s.sendReports, s.watchLeader, s.replaceSilentLeader, s.takeSnapshots}
+	if s.isWitness() {
+		parts = append(parts, s.passLeadershipOn)
+	} else {
+		parts = append(parts, s.sendProposals, s.reads.asLeader.run, s.reads.asFollower.run, s.quorum.run, s.runLeadership, s.verifyReplica)
+	}
+	for _, part := range parts {
 		all.Go(func() { part(inner) })
 	}
 	failed := make(chan error, 1)
@@ -269,6 +272,9 @@ func (s *Store) verifyReplica(ctx context.Context) {
 
 // handleCall answers the calls of other peers.
 func (s *Store) handleCall(ctx context.Context, from member.ServerID, kind callKind, payload []byte) ([]byte, error) {
+	if !isCallAllowed(kind, from, s.cfg.ServerID) {
+		return nil, errRefused
+	}
 	switch kind {
 	case callPing:
 		return s.reads.replyToPing(payload)
@@ -284,7 +290,11 @@ func (s *Store) handleCall(ctx context.Context, from member.ServerID, kind callK
 		}
 		return s.handleReport(ctx, from, rep)
 	case callCondition:
-		b, err := json.Marshal(s.localCondition())
+		c := s.localCondition()
+		if from.IsWitness() { // it needs no more to choose a leader
+			c = Condition{LogEnd: c.LogEnd, Leaderless: c.Leaderless, Full: c.cannotWrite()}
+		}
+		b, err := json.Marshal(c)
 		if err != nil {
 			return nil, fmt.Errorf("encode condition: %w", err)
 		}

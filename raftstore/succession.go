@@ -55,9 +55,15 @@ func (s *Store) callSuccessor(ctx context.Context) {
 		return
 	}
 	conditions := s.quorum.askAll(ctx, withoutServer(voters, s.leader.leaderID()))
-	successor, teller := chooseSuccessor(conditions, s.cfg.Timing.Heartbeat/2, len(voters))
+	if successor, teller := chooseSuccessor(conditions, s.cfg.Timing.Heartbeat/2, len(voters)); teller == s.cfg.ServerID {
+		s.tellToStand(ctx, successor)
+	}
+}
+
+// tellToStand sends a voter TimeoutNow.
+func (s *Store) tellToStand(ctx context.Context, successor member.ServerID) {
 	at, known := s.members.addressOf(successor)
-	if teller != s.cfg.ServerID || !known {
+	if !known {
 		return
 	}
 	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
@@ -73,19 +79,27 @@ func (s *Store) callSuccessor(ctx context.Context) {
 // majority of so many voters has missed the leader for the time. All that know the same choose
 // the same.
 func chooseSuccessor(conditions map[member.ServerID]Condition, missedFor time.Duration, voters int) (successor, teller member.ServerID) {
-	var missing []member.ServerID
-	for id, c := range conditions {
-		if c.Leaderless >= missedFor && !c.cannotWrite() { // a vote must be written down
-			missing = append(missing, id)
-		}
-	}
+	missing := rankByLog(conditions, missedFor)
 	if len(missing) < 2 || len(missing) <= voters/2 {
 		return "", "" // a single voter elects itself
 	}
-	slices.SortFunc(missing, func(a, b member.ServerID) int {
-		return cmp.Or(conditions[b].LogEnd.Compare(conditions[a].LogEnd), cmp.Compare(a, b))
-	})
 	return missing[0], slices.Min(missing[1:])
+}
+
+// rankByLog returns the servers that have missed a leader for the time and can write down a vote,
+// the one with most of the log first; of equals a full peer before a witness.
+func rankByLog(conditions map[member.ServerID]Condition, missedFor time.Duration) []member.ServerID {
+	var out []member.ServerID
+	for id, c := range conditions {
+		if c.Leaderless >= missedFor && !c.cannotWrite() {
+			out = append(out, id)
+		}
+	}
+	class := map[bool]int{true: 1}
+	slices.SortFunc(out, func(a, b member.ServerID) int {
+		return cmp.Or(conditions[b].LogEnd.Compare(conditions[a].LogEnd), class[a.IsWitness()]-class[b.IsWitness()], cmp.Compare(a, b))
+	})
+	return out
 }
 
 func withoutServer(ids []member.ServerID, id member.ServerID) []member.ServerID {

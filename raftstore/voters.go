@@ -118,19 +118,6 @@ func (s *Store) applyChange(ctx context.Context, c decide.Change) error {
 	return nil
 }
 
-// awaitFuture returns the result of f, or the error of ctx. Raft answers nothing while it cannot
-// write down a new term, and that ends only with [Store.Close], which comes after [Store.Run].
-func awaitFuture(ctx context.Context, f raft.Future) error {
-	result := make(chan error, 1)
-	go func() { result <- f.Error() }()
-	select {
-	case err := <-result:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // A peer that stops waits for so long for another to vote in its place, and for the
 // first sign that one can. On a busy machine both take seconds, and without them the
 // mesh has no quorum.
@@ -170,7 +157,7 @@ func (s *Store) handOverLeadership(ctx context.Context) error {
 // has just started, or is busy, may not answer at once.
 func (s *Store) canHandOver(ctx context.Context) bool {
 	others := slices.DeleteFunc(s.members.listMembers(), func(m Member) bool {
-		return m.ServerID == s.cfg.ServerID || m.Dead || m.Leaving
+		return m.ServerID == s.cfg.ServerID || m.Dead || m.Leaving || m.ServerID.IsWitness()
 	})
 	ctx, cancel := context.WithTimeout(ctx, takeOverTimeout)
 	defer cancel()
@@ -192,12 +179,12 @@ func (s *Store) canHandOver(ctx context.Context) bool {
 	return false
 }
 
-// TransferLeadership hands the leadership of the store to another voter, if
+// TransferLeadership hands the leadership of the store to another full voter, if
 // possible to one that has most of the log. Without another voter it does nothing.
 func (s *Store) TransferLeadership() error {
 	caughtUp := s.reports.CaughtUp(time.Now(), 3*s.cfg.Timing.ReportInterval)
 	var transferee member.ServerID
-	for _, id := range s.members.voterIDs() {
+	for _, id := range fullServers(s.members.voterIDs()) {
 		if id != s.cfg.ServerID && (transferee == "" || caughtUp[id]) {
 			transferee = id
 		}

@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -18,6 +19,13 @@ type Name string
 // ServerID identifies one data directory of a peer in raft. It is minted with
 // the directory and never reused.
 type ServerID string
+
+// WitnessPrefix begins the server id of a witness, and no other.
+const WitnessPrefix = "witness-"
+
+// IsWitness reports whether the server is a witness: it votes and keeps the end of the log,
+// encrypted, but has no state. The id says so, for records may be behind the log.
+func (id ServerID) IsWitness() bool { return strings.HasPrefix(string(id), WitnessPrefix) }
 
 // State says whether a peer runs, as far as another peer can tell.
 type State string

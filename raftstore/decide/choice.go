@@ -35,7 +35,7 @@ func (v Voters) wantedVoters() []member.ServerID {
 	kept := 0
 	for _, s := range v.Servers {
 		switch m, known := v.findMember(s.ID); {
-		case m.Leaving:
+		case m.Leaving, s.ID.IsWitness() && aim < 3:
 		case s.Voter && m.Dead:
 			dead = append(dead, s.ID)
 		case s.Voter: // also one that is no member yet: its record may still be in the log
@@ -44,6 +44,9 @@ func (v Voters) wantedVoters() []member.ServerID {
 		case known && !m.Dead && v.CaughtUp[s.ID] && !v.Waits[s.ID]:
 			able = append(able, s.ID)
 		}
+	}
+	if !slices.ContainsFunc(able, func(id member.ServerID) bool { return !id.IsWitness() }) {
+		able = nil // none of them could lead
 	}
 	wanted := v.rankServers(able)
 	wanted = wanted[:min(aim, len(wanted))]
@@ -57,8 +60,8 @@ func (v Voters) wantedVoters() []member.ServerID {
 }
 
 // rankServers orders servers by how much they are wanted as voters: the leader, those that
-// live, those with a disk that is not slow, those in a zone that none before them is in,
-// those that vote already; else in the order given.
+// live, full peers, those with a disk that is not slow, those in a zone that none before them is
+// in, those that vote already; else in the order given.
 func (v Voters) rankServers(servers []member.ServerID) []member.ServerID {
 	voters := v.voterIDs()
 	zones := map[string]bool{}
@@ -68,7 +71,7 @@ func (v Voters) rankServers(servers []member.ServerID) []member.ServerID {
 			return 0
 		}
 		r := 1
-		for i, worse := range []bool{!slices.Contains(voters, id), zones[m.Zone], v.Slow[id], m.Dead || m.Leaving} {
+		for i, worse := range []bool{!slices.Contains(voters, id), zones[m.Zone], v.Slow[id], id.IsWitness(), m.Dead || m.Leaving} {
 			if worse {
 				r += 1 << i
 			}

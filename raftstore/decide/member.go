@@ -7,7 +7,7 @@ import (
 	"skein.dev/skein/api/role"
 )
 
-// Member is a full peer as the daemon knows it from its Peer record and from
+// Member is a full peer or a witness as the daemon knows it from its Peer record and from
 // gossip.
 type Member struct {
 	ServerID member.ServerID

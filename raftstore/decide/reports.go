@@ -2,6 +2,7 @@ package decide
 
 import (
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -92,9 +93,9 @@ func (r *Reports) Release(f role.Fence, holder member.Name, now time.Time) {
 	r.releases[f.Role][holder] = Release{Epoch: f.Epoch, At: now}
 }
 
-// maxLag bounds the entries that a log may be behind the leader's commit index and
+// MaxLag bounds the entries that a log may be behind the leader's commit index and
 // still count as caught up: raft sends so many in a few messages.
-const maxLag = 256
+const MaxLag = 256
 
 // CaughtUp returns the peers whose last report is younger than maxAge and whose
 // log is about as long as the leader's.
@@ -103,9 +104,21 @@ func (r *Reports) CaughtUp(now time.Time, maxAge time.Duration) map[member.Serve
 	defer r.mu.Unlock()
 	out := map[member.ServerID]bool{}
 	for id, one := range r.latest {
-		out[id] = now.Sub(one.receivedAt) < maxAge && one.Last+maxLag >= one.leaderCommit && one.Applied > 0 && !one.Frozen
+		out[id] = now.Sub(one.receivedAt) < maxAge && one.Last+MaxLag >= one.leaderCommit && one.Applied > 0 && !one.Frozen
 	}
 	return out
+}
+
+// LeastApplied returns the highest index that all of the servers have reported as applied in
+// this term.
+func (r *Reports) LeastApplied(servers []member.ServerID) uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	least := uint64(math.MaxUint64)
+	for _, id := range servers {
+		least = min(least, r.latest[id].Applied)
+	}
+	return least
 }
 
 // Silent returns the voters that have not reported to the leader for timeout. The
@@ -237,13 +250,13 @@ func (r *Reports) Holdings(assigned []fsm.Assigned, seen map[role.Name]time.Time
 	return out
 }
 
-// RolePeers returns the members that have a name, with the times of their reports.
+// RolePeers returns the full peers that have a name, with the times of their reports.
 func (r *Reports) RolePeers(members []Member) []RolePeer {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []RolePeer
 	for _, m := range members {
-		if m.Name == "" {
+		if m.Name == "" || m.ServerID.IsWitness() {
 			continue
 		}
 		one := r.latest[m.ServerID]

@@ -41,7 +41,7 @@ type Server struct {
 // All peers have the whole state; votes only decide how many of them must be up
 // for a write. More than five voters would make each write slower for losses that
 // nobody has at once: of five voters any two may be lost together, and once their votes
-// are gone another one.
+// are gone another one. A witness votes only where full peers are too few, and never alone.
 type Voters struct {
 	Members []Member
 	Servers []Server // the raft configuration
@@ -158,7 +158,7 @@ func (v Voters) chooseTransferee(voters []member.ServerID) member.ServerID {
 	mustGo := v.isLeaving(v.Leader) || v.LeaderFrozen
 	for _, slow := range []bool{false, true} {
 		for _, id := range voters {
-			if id != v.Leader && v.isLive(id) && v.CaughtUp[id] && v.Slow[id] == slow && (mustGo || !slow) {
+			if id != v.Leader && !id.IsWitness() && v.isLive(id) && v.CaughtUp[id] && v.Slow[id] == slow && (mustGo || !slow) {
 				return id
 			}
 		}

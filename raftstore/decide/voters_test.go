@@ -12,7 +12,7 @@ import (
 // votersOf reads a configuration: "a* b c-" is voter a who leads, voter b, non-voter c.
 // Marks after the name: * leads, - non-voter, ! dead, < leaving, ~ not caught up, + a
 // member that is not configured yet, ? configured but no member, ^ came back a moment ago,
-// % has a slow disk, /z in zone z.
+// % has a slow disk, /z in zone z. w is a witness.
 func votersOf(s string, most int) decide.Voters {
 	v := decide.Voters{
 		CaughtUp: map[member.ServerID]bool{}, Waits: map[member.ServerID]bool{}, Slow: map[member.ServerID]bool{}, Max: most,
@@ -20,6 +20,9 @@ func votersOf(s string, most int) decide.Voters {
 	for f := range strings.FieldsSeq(s) {
 		f, zone, _ := strings.Cut(f, "/")
 		id := member.ServerID(f[:1])
+		if id == "w" {
+			id = member.WitnessPrefix + id
+		}
 		has := func(mark string) bool { return strings.Contains(f[1:], mark) }
 		if !has("?") {
 			v.Members = append(v.Members, decide.Member{ServerID: id, Address: "at-" + string(id), Zone: zone, Dead: has("!"), Leaving: has("<")})
@@ -88,6 +91,15 @@ func TestVoters(t *testing.T) {
 		{rule: "a leader with a slow disk hands over", state: "a*% b% c", want: "transfer leadership c"},
 		{rule: "but not to one that is slow, too", state: "a*% b% c%"},
 		{rule: "a voter in a doubled zone gives way to a new zone", state: "a*/x b/x c/y d-/z", want: "promote to voter d"},
+		{rule: "a witness makes two peers three voters", state: "a* b- w-", want: "promote to voter b"},
+		{rule: "a witness is of no use to one peer", state: "a* w-"},
+		{rule: "a witness does not wait for a peer that lags", state: "a* b-~ w-"},
+		{rule: "a full peer votes before a witness, even a slow one", state: "a* b c-% w/z", want: "promote to voter c"},
+		{rule: "a witness is the spare of three", state: "a* b c! w-", want: "demote to non-voter c"},
+		{rule: "a witness gives its vote back when one peer is left", state: "a* w", want: "demote to non-voter witness-w"},
+		{rule: "the only voter does not hand over to a witness", state: "a*< b-~ w-"},
+		{rule: "nor where more peers are to come", state: "a*< b-~ c-~ w-"},
+		{rule: "a leader that leaves does not transfer to a witness", state: "a*< w b", want: "transfer leadership b"},
 		{rule: "without a quorum nothing is tried", state: "a* b! c! d- e-", most: 5},
 		{rule: "no removal that would lose the majority", state: "a* b! c! d< e", most: 5, want: "demote to non-voter c"},
 	} {
@@ -143,6 +155,11 @@ func TestVotersComeToRest(t *testing.T) {
 				rest /= len(marks)
 			}
 			followChanges(t, state)
+			if n < 4 {
+				for _, mark := range marks {
+					followChanges(t, state+" w"+mark)
+				}
+			}
 		}
 	}
 }

@@ -239,6 +239,7 @@ func (w *simConn) raiseLocked() {
 
 func (w *simConn) Write(b []byte) (int, error) {
 	w.own.gate.waitOpen()
+	w.checkSecret(b)
 	w.mu.Lock()
 	closed := w.closed || w.eof
 	w.mu.Unlock()

@@ -59,7 +59,7 @@ func (m *mesh) runClient(ctx context.Context, h *history, id int, p *peer, rng *
 			pause.Stop()
 			return
 		}
-		s := p.running()
+		s := p.serving()
 		if s == nil {
 			continue
 		}

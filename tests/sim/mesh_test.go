@@ -116,10 +116,14 @@ func (m *mesh) startPeer(i int) {
 	if err != nil {
 		m.t.Fatalf("open the disk of %s: %v", p.id, err)
 	}
+	var keys func() [][]byte
+	if !id.IsWitness() {
+		keys = func() [][]byte { return [][]byte{make([]byte, 32)} }
+	}
 	s, err := raftstore.Open(raftstore.Config{
 		ServerID: p.id, Name: p.name, Address: p.address, Bootstrap: p.founder, Storage: storage,
 		Raft: n.endpoint(p.address, ":raft"), PeerRPC: n.endpoint(p.address, ":link"),
-		SnapshotBytes: m.snapshotBytes, Limits: limits, Log: slog.New(g), OnTrial: p.onTrial.Load,
+		SnapshotBytes: m.snapshotBytes, Limits: limits, Log: slog.New(g), OnTrial: p.onTrial.Load, WitnessKeys: keys,
 	})
 	if err != nil {
 		m.t.Fatalf("open %s: %v", p.id, err)
@@ -205,7 +209,7 @@ func (m *mesh) replaceServer(i int) {
 	m.killPeer(i)
 	m.waitUntil("the others record a new server", func() bool {
 		for _, other := range m.peers {
-			if s := other.running(); s != nil {
+			if s := other.serving(); s != nil {
 				ctx, cancel := context.WithTimeout(m.t.Context(), time.Second)
 				_, err := s.Propose(ctx, store.Txn{Ops: []store.Op{{Key: "/peers/" + string(p.name), Value: []byte(p.id)}}})
 				cancel()
@@ -227,6 +231,14 @@ func (p *peer) running() *raftstore.Store {
 		return nil
 	}
 	return p.store
+}
+
+// serving is running, but nil of a witness, too.
+func (p *peer) serving() *raftstore.Store {
+	if s := p.running(); s != nil && !s.ServerID().IsWitness() {
+		return s
+	}
+	return nil
 }
 
 // sendMembers tells all stores the members, as the daemon would.
@@ -255,10 +267,10 @@ func (m *mesh) ids() []member.ServerID {
 	return out
 }
 
-// leader returns the running peer that leads, or -1.
+// leader returns the running full peer that leads, or -1.
 func (m *mesh) leader() int {
 	for i, p := range m.peers {
-		if s := p.running(); s != nil && s.Status().State == "Leader" {
+		if s := p.serving(); s != nil && s.Status().State == "Leader" {
 			return i
 		}
 	}
@@ -329,7 +341,7 @@ func (m *mesh) waitForAgreement() {
 	m.waitUntil("all peers agree", func() bool {
 		first := ""
 		for _, p := range m.peers {
-			s := p.running()
+			s := p.serving()
 			if s == nil {
 				continue
 			}

@@ -36,7 +36,16 @@ func seeds(t *testing.T) int {
 }
 
 func TestHistoriesAreLinearizable(t *testing.T) {
-	first := 0
+	forEachSeed(t, func(t *testing.T, seed uint64) {
+		t.Helper()
+		runHistory(t, newMesh(t, seed, 3+int(seed%3)), seed)
+	})
+}
+
+// forEachSeed runs do in a bubble for each seed, from SKEIN_SIM_SEED on.
+func forEachSeed(t *testing.T, do func(t *testing.T, seed uint64)) {
+	t.Helper()
+	name, first := t.Name(), 0
 	if s := os.Getenv("SKEIN_SIM_SEED"); s != "" {
 		n, err := strconv.Atoi(s)
 		if err != nil {
@@ -48,19 +57,18 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 		t.Run("seed "+strconv.Itoa(seed), func(t *testing.T) {
 			t.Cleanup(func() {
 				if t.Failed() {
-					t.Logf("again: SKEIN_SIM_SEED=%d SKEIN_SIM_SEEDS=1 go test ./tests/sim -run TestHistories -count 20", seed)
+					t.Logf("again: SKEIN_SIM_SEED=%d SKEIN_SIM_SEEDS=1 go test ./tests/sim -run %s -count 20", seed, name)
 				}
 			})
-			synctest.Test(t, func(t *testing.T) { runHistory(t, uint64(seed)) })
+			synctest.Test(t, func(t *testing.T) { do(t, uint64(seed)) })
 		})
 	}
 }
 
 // runHistory has clients use every peer of a mesh for a minute while faults are
 // injected, and checks that all they saw fits one order.
-func runHistory(t *testing.T, seed uint64) {
+func runHistory(t *testing.T, m *mesh, seed uint64) {
 	t.Helper()
-	m := newMesh(t, seed, 3+int(seed%3))
 	m.hasSlowDisk, m.hasTails = seed%4 == 3, seed%2 == 0
 	m.limits.Events = 150 // a watch that lags for some seconds must list anew
 	defer m.stopAll()
@@ -103,7 +111,7 @@ func runHistory(t *testing.T, seed uint64) {
 	m.waitForAgreement()
 	last := len(m.peers) * 2
 	for _, p := range m.peers {
-		if p.leaving {
+		if p.leaving || p.id.IsWitness() {
 			continue
 		}
 		for _, w := range watchers {
@@ -122,7 +130,7 @@ func runHistory(t *testing.T, seed uint64) {
 		t.Errorf("seed %d: %v", seed, err)
 	}
 	all, unknown := h.Count()
-	t.Logf("%d peers, %d operations, %d unknown, %d fenced, revision %d", len(m.peers), all, unknown, len(h.fenced), m.peers[m.memberIndexes()[0]].running().Local().Revision())
+	t.Logf("%d peers, %d operations, %d unknown, %d fenced", len(m.peers), all, unknown, len(h.fenced))
 	for _, w := range watchers {
 		t.Logf("watch %s: %d events, %d lists", w.prefix, w.events, w.lists)
 	}
@@ -285,7 +293,11 @@ func (m *mesh) waitUntilHealthy() {
 	m.waitForVoters(voters, len(m.memberIndexes()))
 	m.waitUntil("all follow one leader, and know all voters", func() bool {
 		for _, i := range m.memberIndexes() {
-			if st := m.peers[i].running().Status(); !st.Quorum || st.Applied+64 < st.Committed || len(st.Voters) != voters {
+			st := m.peers[i].running().Status()
+			if st.ServerID.IsWitness() {
+				st.Applied = st.Last
+			}
+			if !st.Quorum || st.Applied+64 < st.Committed || len(st.Voters) != voters {
 				return false
 			}
 		}

@@ -31,7 +31,7 @@ type watcher struct {
 func (w *watcher) run(ctx context.Context, peers []*peer, rng *rand.Rand) {
 	at := peers[rng.IntN(len(peers))]
 	for ctx.Err() == nil {
-		if s := at.running(); s != nil {
+		if s := at.serving(); s != nil {
 			w.watchFor(ctx, s, time.Duration(rng.Int64N(int64(8*time.Second))), rng.IntN(4) > 0)
 		}
 		if rng.IntN(3) == 0 {
