@@ -1,8 +1,11 @@
 package main
 
 import (
+	"errors"
+	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -24,6 +27,23 @@ func TestASeedReplaysItsPlan(t *testing.T) {
 	}
 	if same > 100 {
 		t.Errorf("another seed has %d of 200 faults in common", same)
+	}
+}
+
+// A fault that does nothing would pass every run.
+func TestAStepOfTheClockIsSeenByGo(t *testing.T) {
+	if runtime.GOARCH != "amd64" {
+		t.Skip("clocks can be stepped on x86-64 only")
+	}
+	before := time.Now()
+	err := stepProcess("self", -time.Hour)
+	during := time.Now()
+	if err := errors.Join(err, stepProcess("self", 0)); err != nil {
+		t.Fatal(err)
+	}
+	wall := func(t time.Time) time.Duration { return t.Round(0).Sub(before.Round(0)).Round(time.Hour) }
+	if wall(during) != -time.Hour || during.Before(before) || wall(time.Now()) != 0 {
+		t.Errorf("before %v, during %v, after %v", before, during, time.Now())
 	}
 }
 

@@ -154,6 +154,12 @@ func (r *run) applyVerb(ctx context.Context, verb string, names []string) error 
 		return r.mesh.fillDisk(ctx, names[0])
 	case "make-room":
 		return r.mesh.makeRoom(names[0])
+	case "clock-ahead":
+		return r.mesh.stepClock(ctx, names[0], time.Hour)
+	case "clock-behind":
+		return r.mesh.stepClock(ctx, names[0], -time.Hour)
+	case "clock-right":
+		return r.mesh.stepClock(ctx, names[0], 0)
 	case "declare-off", "declare-on":
 		return r.mesh.declareOff(ctx, names[0], verb == "declare-off")
 	case "up":

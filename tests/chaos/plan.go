@@ -66,6 +66,8 @@ func listFaultKinds() []faultKind {
 		{name: "disk full", most: 1, begin: []string{"fill"}, end: []string{"make-room"}, each: true},
 		{name: "planned restart", most: 1, begin: []string{"stop"}, end: []string{"start"}, each: true},
 		{name: "leave and join", most: 1, begin: []string{"leave"}, end: []string{"up"}, each: true},
+		{name: "clock ahead", most: 2, begin: []string{"clock-ahead"}, end: []string{"clock-right"}, each: true},
+		{name: "clock behind", most: 2, begin: []string{"clock-behind"}, end: []string{"clock-right"}, each: true},
 		{name: "all killed", most: 99, begin: []string{"kill"}, end: []string{"start"}, each: true},
 	}
 }
