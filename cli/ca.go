@@ -55,7 +55,7 @@ func newCARotate(c Config) *cobra.Command {
 		Long: "rotate makes new authorities, which sign from then on. Nothing breaks: the old ones stay trusted for 90 days, " +
 			"so that users get new kubeconfigs meanwhile, or until --finish. A peer that is off follows when it is back.\n\n" +
 			"After a theft --now makes every key new and gives up the old ones at once: authorities, the peers' own keys, gossip, " +
-			"service account tokens and sealed Secrets. Join tokens are revoked. All kubeconfigs are worthless then but those that " +
+			"service account tokens and sealed Secrets. Join tokens are revoked, and a witness is removed. All kubeconfigs are worthless then but those that " +
 			"the peers keep on their own machines; pods get new tokens and read them within a minute or two. " +
 			"Take a stolen machine out first: `skein remove NAME`.\n\n" +
 			"Whatever cuts it off, the mesh goes on by itself; to say it again shows how far it is.",

@@ -18,6 +18,8 @@ func listExamples() map[string]string {
 		"promote": `  skein promote --token-file token
   ssh node1 skein token create | skein promote --token-file -`,
 		"demote": `  ssh node1 skein token create --worker | skein demote --token-file -`,
+		"witness": `  ssh node1 skein token create --witness | skein witness node1 --token-file -
+  skein witness                               # from then on`,
 		"leave":  `  skein leave && skein reset --yes            # this machine is free for something else`,
 		"remove": `  skein remove node1                          # its machine has burned`,
 		"recover": `  skein recover                               # what would go on, and what would be lost
@@ -39,6 +41,7 @@ func listExamples() map[string]string {
 		"token create": `  skein token create                          # for one machine, within a day
   skein token create --uses 10 --ttl 7d
   skein token create --worker                 # for a machine that gets no key of the cluster
+  skein token create --witness                # for a third machine that only votes
   (umask 077; skein token create > token)     # a file for skein join --token-file`,
 		"token list": `  skein token list
   skein token list -o json`,

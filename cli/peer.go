@@ -93,7 +93,7 @@ func newJoin(c Config) *cobra.Command {
 		Use:   "join ADDRESS --token-file FILE",
 		Short: "Make this machine a peer of the mesh that a peer at ADDRESS belongs to",
 		Long: "join makes this machine a full peer: it gets a copy of the cluster's state and all its keys. With a token that was made " +
-			"with --worker it becomes a worker, which runs pods and gets neither. " +
+			"with --worker it becomes a worker, which runs pods and gets neither; so it does in a mesh that has enough full peers (skein setting list). " +
 			"The token comes from `skein token create` on a peer of the mesh. A join that was cut off can be repeated with the same token.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

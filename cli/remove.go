@@ -15,7 +15,7 @@ func newRemove(c Config) *cobra.Command {
 		Aliases: []string{"rm"},
 		Short:   "Take a machine out of the mesh that is lost for good",
 		Long: "remove takes a peer out that cannot say `skein leave` any more: its vote, its Node and its pods go, then its record. " +
-			"Until then a lost machine keeps its vote, and one more loss may stop the mesh.",
+			"Until then a lost machine keeps its vote, and one more loss may stop the mesh. A witness is taken out this way, too.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cfg, err := c.clientConfig()

@@ -20,7 +20,7 @@ import (
 // remedy.
 func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 	mark := ""
-	if voters := countVoters(m.Peers); !m.Quorum || voters > 1 && m.Tolerates == 0 {
+	if voters := countVoters(m.Machines()); !m.Quorum || voters > 1 && m.Tolerates == 0 {
 		mark = "WARNING: " // of the mesh; the peers' troubles stand below
 	}
 	if _, err := fmt.Fprintf(w, "mesh %.8s: %s%s\n\n", cmp.Or(m.Cluster, "unknown"), mark, m.Outlook); err != nil {
@@ -29,7 +29,7 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 	version, same := commonVersion(m.Peers)
 	tw := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	head := "NAME\tSTATUS\tSINCE\tADDRESS\tVOTES\tLEADS"
-	workers := slices.ContainsFunc(m.Peers, func(p status.Peer) bool { return p.Worker })
+	workers := slices.ContainsFunc(m.Machines(), func(p status.Peer) bool { return p.Worker || p.Witness })
 	if workers {
 		head += "\tCLASS"
 	}
@@ -38,7 +38,7 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 	}
 	_, _ = fmt.Fprintln(tw, head) // Flush tells of errors
 	here := false
-	for _, p := range m.Peers {
+	for _, p := range m.Machines() {
 		name := p.Name
 		if p.Here {
 			name, here = name+" *", true
@@ -75,7 +75,7 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 			return err
 		}
 	}
-	if err := printTroubles(w, m.Peers); err != nil || m.Backups == nil || m.Backups.Problem == "" {
+	if err := printTroubles(w, m.Machines()); err != nil || m.Backups == nil || m.Backups.Problem == "" {
 		return err
 	}
 	_, err := fmt.Fprintf(w, "\nbackups to %s: %s\n  > `skein snapshot schedule` shows since when\n", m.Backups.Location, m.Backups.Problem)
@@ -145,6 +145,9 @@ func showClass(p status.Peer) string {
 	if p.Worker {
 		return "worker"
 	}
+	if p.Witness {
+		return "witness"
+	}
 	return "full"
 }
 
@@ -192,6 +195,9 @@ func orDash(s string) string { return cmp.Or(s, "-") }
 func findPeer(m *status.Mesh, is func(status.Peer) bool) *status.Peer {
 	if i := slices.IndexFunc(m.Peers, is); i >= 0 {
 		return &m.Peers[i]
+	}
+	if i := slices.IndexFunc(m.Witnesses, is); i >= 0 {
+		return &m.Witnesses[i]
 	}
 	return nil
 }

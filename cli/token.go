@@ -23,7 +23,7 @@ func newToken(c Config) *cobra.Command {
 }
 
 func newTokenCreate(c Config) *cobra.Command {
-	ttl, uses, quiet, worker := lifetime(day), 1, false, false
+	ttl, uses, quiet, worker, witness := lifetime(day), 1, false, false, false
 	cmd := &cobra.Command{
 		Use:   "create",
 		Short: "Make a join token and print it",
@@ -47,6 +47,9 @@ func newTokenCreate(c Config) *cobra.Command {
 			if worker {
 				ask.query["worker"], one, many = "true", "one worker", "workers"
 			}
+			if witness {
+				ask.query["witness"], one, many = "true", "one witness", "witnesses"
+			}
 			if !quiet {
 				ask.done = fmt.Sprintf("made a join token for %d %s, good for %s,", uses, many, &ttl)
 				if uses == 1 {
@@ -60,12 +63,14 @@ func newTokenCreate(c Config) *cobra.Command {
 			if _, err := fmt.Fprintln(c.Streams.Out, reply.Token); err != nil || quiet {
 				return err
 			}
-			return c.sayHowToJoin(reply)
+			return c.sayHowToJoin(reply, witness)
 		},
 	}
 	cmd.Flags().Var(&ttl, "ttl", "how long the token is good for")
 	cmd.Flags().IntVar(&uses, "uses", uses, "how many machines may join with it")
 	cmd.Flags().BoolVar(&worker, "worker", false, "machines that join with it become workers: they run pods, and get no key of the cluster")
+	cmd.Flags().BoolVar(&witness, "witness", false, "the token is for skein witness: a machine that only votes")
+	cmd.MarkFlagsMutuallyExclusive("worker", "witness")
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print the token and nothing else")
 	return cmd
 }
@@ -73,7 +78,7 @@ func newTokenCreate(c Config) *cobra.Command {
 // sayHowToJoin prints the command for the next machine. The token is in it only where
 // both streams are a terminal: a secret that was sent to a file must not appear in a
 // log.
-func (c Config) sayHowToJoin(made identity.NewTokenReply) error {
+func (c Config) sayHowToJoin(made identity.NewTokenReply, witness bool) error {
 	address := made.Address
 	if host, port, err := net.SplitHostPort(address); err == nil && port == strconv.Itoa(link.DefaultPort) {
 		address = host
@@ -82,7 +87,11 @@ func (c Config) sayHowToJoin(made identity.NewTokenReply) error {
 	if printers.IsTerminal(c.Streams.Out) && printers.IsTerminal(c.Streams.ErrOut) {
 		how = "--token " + made.Token
 	}
-	_, err := fmt.Fprintf(c.Streams.ErrOut, "on the next machine, as root:\n  skein join %s %s --detach\n", address, how)
+	text := "on the next machine, as root:\n  skein join %s %s --detach\n"
+	if witness {
+		text = "on a third machine:\n  skein witness %s %s\n"
+	}
+	_, err := fmt.Fprintf(c.Streams.ErrOut, text, address, how)
 	return err
 }
 
@@ -97,6 +106,8 @@ type tokenRow struct {
 	Joined []string `json:"joined"`
 	// Worker says that they join as workers.
 	Worker bool `json:"worker,omitempty"`
+	// Witness says that the token admits a witness.
+	Witness bool `json:"witness,omitempty"`
 }
 
 func newTokenList(c Config) *cobra.Command {
@@ -125,6 +136,9 @@ func newTokenList(c Config) *cobra.Command {
 					if r.Worker {
 						uses += " workers"
 					}
+					if r.Witness {
+						uses += " witness"
+					}
 					_, _ = fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", r.ID, expires, uses, strings.Join(r.Joined, ","))
 				}
 			})
@@ -137,7 +151,7 @@ func newTokenList(c Config) *cobra.Command {
 func tokenRows(list identity.TokenList, now time.Time) []tokenRow {
 	rows := []tokenRow{}
 	for _, t := range list.Tokens {
-		row := tokenRow{ID: t.ID, Expires: t.Expires, Expired: t.Expired(now), Uses: t.Uses, Joined: []string{}, Worker: t.Worker}
+		row := tokenRow{ID: t.ID, Expires: t.Expires, Expired: t.Expired(now), Uses: t.Uses, Joined: []string{}, Worker: t.Worker, Witness: t.Witness}
 		for _, j := range t.Joined {
 			row.Joined = append(row.Joined, string(j.Name))
 		}

@@ -122,11 +122,11 @@ func (d agentDir) bindDir() error {
 func isSameFile(a, b string) (bool, error) {
 	x, err := os.Stat(a)
 	if err != nil {
-		return false, fmt.Errorf("read directory: %w", err)
+		return false, fmt.Errorf("compare files: %w", err)
 	}
 	y, err := os.Stat(b)
 	if err != nil {
-		return false, fmt.Errorf("read directory: %w", err)
+		return false, fmt.Errorf("compare files: %w", err)
 	}
 	return os.SameFile(x, y), nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,6 +20,11 @@ func (s *joinServer) checkJoiner(ctx context.Context, req identity.JoinRequest, 
 	known, err := s.listPeers(ctx)
 	if err != nil {
 		return nil, err
+	}
+	// A machine with the name of a full peer takes that one's place, or was admitted before.
+	isFull := slices.ContainsFunc(known.Items, func(p v1alpha1.Peer) bool { return p.Name == string(req.Name) && p.Spec.Class != v1alpha1.Worker })
+	if n := s.countEnoughFull(known.Items); n > 0 && req.MayBeWorker && !isFull {
+		return &identity.JoinCheck{EnoughFullPeers: n}, nil
 	}
 	if _, err := s.checkAdmission(ctx, req, token, from, known.Items); err != nil {
 		return nil, err

@@ -17,6 +17,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore/fsm"
@@ -57,11 +58,18 @@ func Join(ctx context.Context, c Config, in Invitation, now time.Time) error {
 		}
 	}
 	j := &joiner{Config: c, token: t, at: at, say: in.Say}
-	if err := j.join(ctx, now); err != nil {
+	if err = j.join(ctx, now); errors.Is(err, errEnoughFull) {
+		j.token.Worker = true // it tells what to ask for; the mesh goes by its record
+		err = j.join(ctx, now)
+	}
+	if err != nil {
 		return fmt.Errorf("join %s: %w", address, err)
 	}
 	return nil
 }
+
+// errEnoughFull says that the mesh wants the machine as a worker.
+var errEnoughFull = errors.New("the mesh has enough full peers")
 
 // joiner is a machine on its way into the mesh.
 type joiner struct {
@@ -111,6 +119,7 @@ func (j *joiner) makeRequest() (*joinAttempt, identity.JoinRequest, error) {
 	req := identity.JoinRequest{
 		Name: member.Name(j.Name), Addresses: j.Addresses, Port: int32(j.Port), Zone: j.Zone,
 		APIOnly: j.APIOnly(), Declines: j.declinedRoles(), FeatureLevel: fsm.MaxLevel,
+		MayBeWorker: !j.token.Worker && j.key == nil && !j.APIOnly(),
 	}
 	attempt, err := findAttempt(j.DataDir, j.token.Worker)
 	if err != nil {
@@ -160,6 +169,11 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 		}
 		return err
 	}
+	if n := check.EnoughFullPeers; n > 0 {
+		j.sayLine(fmt.Sprintf("the mesh has %d full peers, and each slows down all writes: this machine joins as a worker. "+
+			"`skein promote` makes it a full peer all the same; `skein setting change %s` moves the limit", n, setting.FullPeers))
+		return errEnoughFull
+	}
 	own, err := machineAddresses()
 	if err != nil {
 		return err
@@ -171,11 +185,15 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 		return err
 	}
 	for _, line := range check.Advice {
-		if j.say != nil {
-			j.say(line)
-		}
+		j.sayLine(line)
 	}
 	return nil
+}
+
+func (j *joiner) sayLine(line string) {
+	if j.say != nil {
+		j.say(line)
+	}
 }
 
 // findUnreached returns the peers that this machine does not reach.

@@ -64,7 +64,24 @@ type refusal struct {
 func (r *refusal) Error() string { return r.message }
 
 func (s *joinServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	reply, err := s.serveJoin(w, r)
+	s.serveJoiner(w, r, func(token identity.Token) (any, error) {
+		if token.Witness {
+			return nil, &refusal{code: http.StatusForbidden, message: "the token is a witness's", hint: "it is for `skein witness`; `skein token create` makes one for a peer"}
+		}
+		var req identity.JoinRequest
+		if err := readJoinRequest(w, r, &req); err != nil {
+			return nil, &refusal{code: http.StatusBadRequest, message: "join request is malformed: " + err.Error()}
+		}
+		if req.Callback != nil {
+			return s.checkJoiner(r.Context(), req, token, r.RemoteAddr)
+		}
+		return s.admitJoiner(r.Context(), req, token, r.RemoteAddr)
+	})
+}
+
+// serveJoiner replies with what admit returns, if r has a token that is good.
+func (s *joinServer) serveJoiner(w http.ResponseWriter, r *http.Request, admit func(identity.Token) (any, error)) {
+	reply, err := s.askWithToken(r, admit)
 	s.writeReply(w, r, reply, err)
 }
 
@@ -86,7 +103,7 @@ func (s *joinServer) writeReply(w http.ResponseWriter, r *http.Request, reply an
 	}
 }
 
-func (s *joinServer) serveJoin(w http.ResponseWriter, r *http.Request) (any, error) {
+func (s *joinServer) askWithToken(r *http.Request, admit func(identity.Token) (any, error)) (any, error) {
 	if r.Method != http.MethodPost {
 		return nil, &refusal{code: http.StatusMethodNotAllowed, message: "join takes POST"}
 	}
@@ -100,17 +117,10 @@ func (s *joinServer) serveJoin(w http.ResponseWriter, r *http.Request) (any, err
 	if err != nil {
 		return nil, err
 	}
-	req, err := readJoinRequest(w, r)
-	if err != nil {
-		return nil, &refusal{code: http.StatusBadRequest, message: "join request is malformed: " + err.Error()}
-	}
 	if isTheftHandled(s.store.Local()) {
 		return nil, &refusal{code: http.StatusServiceUnavailable, message: "all keys of the mesh are being replaced after a theft", hint: "make a new token when that is done"}
 	}
-	if req.Callback != nil {
-		return s.checkJoiner(r.Context(), req, token, r.RemoteAddr)
-	}
-	return s.admitJoiner(r.Context(), req, token, r.RemoteAddr)
+	return admit(token)
 }
 
 // checkToken returns the token in r if it is valid. Without one the body is not read.
@@ -129,19 +139,18 @@ func (s *joinServer) checkToken(r *http.Request) (identity.Token, error) {
 	return token, refuseToken(err)
 }
 
-func readJoinRequest(w http.ResponseWriter, r *http.Request) (req identity.JoinRequest, err error) {
+func readJoinRequest(w http.ResponseWriter, r *http.Request, req any) error {
 	// Not every ResponseWriter of a test has deadlines; those of the server do.
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(joinRead))
 	defer func() { _ = c.SetReadDeadline(time.Time{}) }()
-	err = json.NewDecoder(http.MaxBytesReader(w, r.Body, maxJoinRequest)).Decode(&req)
-	return req, err
+	return json.NewDecoder(http.MaxBytesReader(w, r.Body, maxJoinRequest)).Decode(req)
 }
 
 // checkAdmission refuses a joiner that cannot be admitted as it asks to be. Nothing has
 // been signed, written or told then.
 func (s *joinServer) checkAdmission(ctx context.Context, req identity.JoinRequest, token identity.Token, from string, known []v1alpha1.Peer) (identity.Joiner, error) {
-	by := identity.Joiner{Name: req.Name, At: time.Now().UTC().Truncate(time.Second)}
+	by := identity.Joiner{Name: req.Name, At: time.Now().UTC().Truncate(time.Second), Worker: identity.IsWorkerRequest(req.Requests)}
 	by.From, _, _ = net.SplitHostPort(from)
 	var err error
 	if by.Fingerprint, err = identity.RequestFingerprint(req.Requests); err != nil {
@@ -164,13 +173,19 @@ func (s *joinServer) checkAdmission(ctx context.Context, req identity.JoinReques
 			hint:    "install the version that `skein status` shows there",
 		}
 	}
-	if err := checkClass(req, record.Worker, by.From); err != nil {
+	if err := checkClass(req, record.Worker, s.countEnoughFull(known) > 0, by.From); err != nil {
 		return by, err
 	}
 	if err := errors.Join(checkJoinRequest(req), s.settings.checkReach(req.Addresses, by.From)); err != nil {
 		return by, &refusal{code: http.StatusBadRequest, message: err.Error()}
 	}
-	if identity.IsWorkerRequest(req.Requests) {
+	if witness, _ := readWitness(s.store.Local(), s.keyring.Load().Cluster); witness.Name == req.Name {
+		return by, &refusal{
+			code: http.StatusConflict, message: fmt.Sprintf("peer %s: the mesh has a witness of that name", req.Name),
+			hint: fmt.Sprintf("choose another with --name, or `skein remove %s` first", req.Name),
+		}
+	}
+	if by.Worker {
 		return by, s.checkWorkerIdentity(ctx, req, by, known)
 	}
 	if err := s.checkName(req, by, known); err != nil {
@@ -210,6 +225,9 @@ func checkJoinRequest(req identity.JoinRequest) error {
 	}
 	if req.ServerID == "" || len(req.Addresses) == 0 {
 		return errors.New("join request lacks the server id or the addresses")
+	}
+	if req.ServerID.IsWitness() {
+		return fmt.Errorf("server id %s: it is a witness's", req.ServerID)
 	}
 	if req.Port < 1 || req.Port > 65535 {
 		return fmt.Errorf("port %d: must be between 1 and 65535", req.Port)

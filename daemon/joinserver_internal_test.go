@@ -112,7 +112,7 @@ func askFrom(tb testing.TB, from string, s *joinServer, token identity.Token, re
 
 func TestAProgramThatIsTooOldForTheMeshIsNotAdmitted(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, false)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +129,7 @@ func TestAProgramThatIsTooOldForTheMeshIsNotAdmitted(t *testing.T) {
 
 func TestATokenForOneMachineAdmitsOneHoweverManyAsk(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, false)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -176,7 +176,7 @@ func TestATokenForOneMachineAdmitsOneHoweverManyAsk(t *testing.T) {
 
 func TestARefusedNameDoesNotSpendTheToken(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 2, time.Hour, false)
+	token, err := s.tokens.createToken(t.Context(), 2, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func TestARefusedNameDoesNotSpendTheToken(t *testing.T) {
 
 func TestNothingThatTheMeshKeepsOpensIt(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 3, time.Hour, false)
+	token, err := s.tokens.createToken(t.Context(), 3, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,7 +237,7 @@ func serveJoins(t *testing.T, s *joinServer, handle http.HandlerFunc) string {
 // has spent the token.
 func TestAJoinWhoseAnswerWasLostCanBeRepeated(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, false)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}

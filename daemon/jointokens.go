@@ -35,14 +35,16 @@ type joinTokens struct {
 // errNoToken says that there is no token of an ID.
 var errNoToken = errors.New("there is no such token")
 
-// createToken makes a token for so many machines that is good for ttl. They join as workers
-// if worker is set, else as full peers.
-func (t *joinTokens) createToken(ctx context.Context, uses int, ttl time.Duration, worker bool) (identity.Token, error) {
+// tokenClass says what a token admits; the zero value: full peers.
+type tokenClass struct{ worker, witness bool }
+
+// createToken makes a token for so many machines that is good for ttl.
+func (t *joinTokens) createToken(ctx context.Context, uses int, ttl time.Duration, class tokenClass) (identity.Token, error) {
 	token, err := t.keyring.Load().NewToken()
 	if err != nil {
 		return token, err
 	}
-	token.Worker = worker
+	token.Worker, token.Witness = class.worker, class.witness
 	held, err := t.writeRecord(ctx, 0, token.Record(uses, ttl, time.Now()))
 	if err == nil && !held {
 		err = errors.New("another token has its id") // one in two thousand million
@@ -50,17 +52,26 @@ func (t *joinTokens) createToken(ctx context.Context, uses int, ttl time.Duratio
 	return token, err
 }
 
-// writeRecord stores r if its key is at mod, and says whether it was.
-func (t *joinTokens) writeRecord(ctx context.Context, mod store.Revision, r identity.TokenRecord) (held bool, err error) {
+// tokenTxn returns what stores r if its key is at mod.
+func tokenTxn(mod store.Revision, r identity.TokenRecord) (store.Txn, error) {
 	raw, err := json.Marshal(r)
 	if err != nil {
-		return false, fmt.Errorf("encode token %s: %w", r.ID, err)
+		return store.Txn{}, fmt.Errorf("encode token %s: %w", r.ID, err)
 	}
 	key := joinTokenKeys + r.ID
-	result, err := t.store.Propose(ctx, store.Txn{
+	return store.Txn{
 		Compare: []store.Compare{{Key: key, ModRevision: mod}},
 		Ops:     []store.Op{{Key: key, Value: raw, TTL: int64((time.Until(r.Expires) + tokenMemory).Seconds())}},
-	})
+	}, nil
+}
+
+// writeRecord stores r if its key is at mod, and says whether it was.
+func (t *joinTokens) writeRecord(ctx context.Context, mod store.Revision, r identity.TokenRecord) (held bool, err error) {
+	txn, err := tokenTxn(mod, r)
+	if err != nil {
+		return false, err
+	}
+	result, err := t.store.Propose(ctx, txn)
 	if err != nil {
 		return false, fmt.Errorf("store token %s: %w", r.ID, err)
 	}
@@ -151,7 +162,7 @@ func (t *joinTokens) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		var token identity.Token
-		token, err = t.createToken(r.Context(), uses, ttl, r.URL.Query().Get("worker") == "true")
+		token, err = t.createToken(r.Context(), uses, ttl, tokenClass{worker: r.URL.Query().Get("worker") == "true", witness: r.URL.Query().Get("witness") == "true"})
 		answer = identity.NewTokenReply{Token: token.String(), Address: t.at}
 	case http.MethodDelete:
 		if err = t.revokeToken(r.Context(), r.URL.Query().Get("id")); err == nil {

@@ -46,6 +46,9 @@ type membership struct {
 	// record.
 	isNewKey func(*x509.Certificate) bool
 
+	witnesses        atomic.Pointer[[]raftstore.Member]
+	witnessesChanged chan struct{} // holds at most one
+
 	wasRecorded atomic.Bool // this peer has been on record since it started
 
 	knownFingerprints  atomic.Pointer[map[member.ServerID]string] // fingerprints on record
@@ -89,6 +92,7 @@ func (m *membership) Run(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-health:
+		case <-m.witnessesChanged:
 		case <-again:
 		}
 	}
@@ -160,10 +164,29 @@ func (m *membership) publishRecords(ctx context.Context) bool {
 	if err != nil {
 		m.log.DebugContext(ctx, "servers without a record are left alone for now", "err", err)
 	}
-	m.store.SetMembers(append(voters, replaced...))
+	m.store.SetMembers(slices.Concat(voters, replaced, m.listWitnesses()))
 	m.pool.SetRecords(talkers)
 	m.networkFeed.Set(hosts)
 	return err == nil && forgot == nil
+}
+
+func (m *membership) listWitnesses() []raftstore.Member {
+	if all := m.witnesses.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+// setWitnesses replaces the members of the store that have no Peer.
+func (m *membership) setWitnesses(all []raftstore.Member) {
+	if slices.EqualFunc(all, m.listWitnesses(), raftstore.Member.Equal) {
+		return
+	}
+	m.witnesses.Store(&all)
+	select {
+	case m.witnessesChanged <- struct{}{}:
+	default:
+	}
 }
 
 // setKnownFingerprints replaces the fingerprints on record and remembers those that went.
@@ -212,7 +235,7 @@ func (m *membership) findReplaced(ctx context.Context, known map[member.ServerID
 	st := m.store.Status()
 	unknown := slices.DeleteFunc(slices.Concat(st.Voters, st.Nonvoters), func(id member.ServerID) bool {
 		_, ok := known[id]
-		return ok
+		return ok || id.IsWitness()
 	})
 	if len(unknown) == 0 || !m.store.Verified() {
 		return nil, nil
@@ -257,6 +280,9 @@ var errUnknownPeer = errors.New("this peer is not on record, or its key is anoth
 func (m *membership) authorizePeer(r link.Remote) error {
 	if r.Protocol == link.Keys {
 		return nil // serveKeys decides
+	}
+	if r.Protocol == link.Witness {
+		return authorizeWitness(r)
 	}
 	known := m.knownFingerprints.Load()
 	if known == nil {

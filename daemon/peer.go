@@ -67,8 +67,10 @@ type peer struct {
 	packets         net.PacketConn // gossip's UDP packets, on the same port
 	store           *raftstore.Store
 	workers         *workerServer
-	pool            *gossip.Pool // who is a member, and healthy
-	membership      *membership  // joins Peer objects with gossip's health
+	witnesses       *witnessServer
+	tunnels         *link.Tunnels // of witnesses
+	pool            *gossip.Pool  // who is a member, and healthy
+	membership      *membership   // joins Peer objects with gossip's health
 	api             *apiserver.Server
 	peers           peerClient      // as selfUser, for Peer objects
 	programs        *upgrade.Server // replaces the program of this peer, and passes on what is for others
@@ -137,7 +139,7 @@ func (p *peer) linkCredentials() link.Credentials {
 func (p *peer) openPort(ctx context.Context) error {
 	// Peers may connect as soon as the port runs; membership decides about them.
 	p.feed = &network.Feed{}
-	p.membership = &membership{networkFeed: p.feed, isNewKey: p.isNewKey, log: p.log.With("component", "membership")}
+	p.membership = &membership{networkFeed: p.feed, isNewKey: p.isNewKey, witnessesChanged: make(chan struct{}, 1), log: p.log.With("component", "membership")}
 	address := net.JoinHostPort("", strconv.Itoa(p.Port))
 	p.clients = link.NewClients(0, 0)
 	port, err := link.Open(ctx, link.Config{
@@ -149,7 +151,8 @@ func (p *peer) openPort(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.port = port
+	p.port, p.tunnels = port, port.NewTunnels(link.Raft, link.Peer)
+	p.witnesses = &witnessServer{peer: p, lookups: make(chan struct{}, maxWitnessLookups), seen: map[member.ServerID]presenceSince{}}
 	p.packets, err = link.ListenPacket(ctx, address)
 	return err
 }
@@ -174,7 +177,8 @@ func (p *peer) openStore(context.Context) error {
 	p.store, err = raftstore.Open(raftstore.Config{
 		Dir: filepath.Join(p.DataDir, raftDir), ServerID: p.record.ServerID, Name: p.record.Name,
 		Address: p.ownAddress(), Bootstrap: p.record.First, Declines: p.declinedRoles(),
-		Raft: l.raftNetwork(p.port, link.Raft), PeerRPC: l.raftNetwork(p.port, link.Peer),
+		Raft:    throughTunnels(l.raftNetwork(p.port, link.Raft), p.tunnels, link.Raft),
+		PeerRPC: throughTunnels(l.raftNetwork(p.port, link.Peer), p.tunnels, link.Peer), WitnessKeys: p.listWitnessKeys,
 		Log: p.log.With("component", "store"), OnTrial: func() bool { return !p.programKept.Load() },
 	})
 	if err != nil {
@@ -229,6 +233,7 @@ func (p *peer) makeAPI(context.Context) error {
 	st := &statusServer{
 		self: p.record.Name, cluster: p.keyring.Load().Cluster.ID, store: p.store, pool: p.pool, certs: p.certs,
 		records: p.membership.addressesByName, apiOnly: p.membership.apiOnly, troubles: p.troubles, backups: p.schedule, log: log, fencingTime: p.FencingTime,
+		witnesses: p.witnesses.describeWitnesses,
 	}
 	p.ingressMetrics = ingress.NewMetrics()
 	p.api, err = apiserver.New(apiserver.Config{
@@ -250,6 +255,8 @@ func (p *peer) makeAPI(context.Context) error {
 		// A joiner has no certificate yet, only a token, which its handler checks.
 		Handlers: []apiserver.Handler{
 			{Path: identity.JoinPath, Handler: join, Open: true},
+			{Path: identity.WitnessJoinPath, Handler: http.HandlerFunc(join.serveWitnessJoin), Open: true},
+			{Path: identity.WitnessPath, Handler: http.HandlerFunc(join.serveWitnessRemoval)},
 			{Path: identity.WorkerPath, Handler: p.workers, Open: true}, // its certificate may have expired
 			{Path: workerPodsPath, Handler: http.HandlerFunc(p.workers.servePods), Open: true},
 			{Path: workerImagesPath + "/", Handler: http.HandlerFunc(p.workers.serveImages), Open: true},

@@ -272,7 +272,7 @@ func TestNobodyIsCalledForAStranger(t *testing.T) {
 			_ = conn.Close()
 		}
 	}()
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, false)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -332,7 +332,7 @@ func TestAJoinThatCannotWorkStoresNothing(t *testing.T) {
 	c.Name, c.DataDir, c.Kubeconfig, c.Engine = "late", filepath.Join(dir, "data"), filepath.Join(dir, "kubeconfig.yaml"), NoEngine
 	c.Addresses, c.Port, c.GuardPort = []netip.Addr{netip.MustParseAddr("127.0.0.5")}, findFreePort(t), findFreePort(t)
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, false)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"skein.dev/skein/api/hint"
@@ -20,6 +21,8 @@ type Recovery struct {
 	// Lost are the peers that do not answer, Others those that do: they come back by
 	// themselves as new servers of the store.
 	Lost, Others []string
+	// Witnesses have no part in the mesh afterwards.
+	Witnesses []string
 }
 
 // PlanRecovery decides whether the mesh may go on from the peer here alone, by what that
@@ -55,13 +58,24 @@ func PlanRecovery(m *status.Mesh, here string) (*Recovery, error) {
 			best = &m.Peers[i]
 		}
 	}
+	why := "`skein status` says what keeps them from it"
+	for _, w := range m.Witnesses {
+		plan.Witnesses = append(plan.Witnesses, w.Name)
+		if w.Votes() {
+			voters++
+		}
+		if w.Votes() && w.Answers {
+			answering++
+			why = "if they have none in a minute, the witness lacks entries that this peer needs: start the other peer, or stop the witness and say this again, which gives up all writes since " + here + " was last there"
+		}
+	}
 	switch {
 	case own == nil || own.LogEnd == nil:
 		return nil, fmt.Errorf("the store of %s does not say how far its log reaches", here)
 	case own.Frozen != "":
 		return nil, fmt.Errorf("%s cannot read the end of its log: %s", here, own.Frozen)
 	case voters > 0 && answering > voters/2:
-		return nil, hint.Add(fmt.Errorf("%d of %d voters answer: that is a quorum, they elect a leader by themselves", answering, voters), "`skein status` says what keeps them from it")
+		return nil, hint.Add(fmt.Errorf("%d of %d voters answer: that is a quorum, they elect a leader by themselves", answering, voters), why)
 	case own.LogEnd.Compare(*best.LogEnd) < 0:
 		return nil, hint.Add(
 			fmt.Errorf("%s has writes that %s lacks: its log reaches to entry %d of term %d, here to %d of %d",
@@ -76,7 +90,10 @@ func PlanRecovery(m *status.Mesh, here string) (*Recovery, error) {
 func (r *Recovery) String() string {
 	out := "the mesh goes on from this peer alone, with all that it has; writes of the last moment that only others had are lost"
 	if len(r.Lost) > 0 {
-		out += fmt.Sprintf(". Be sure that %s cannot work on together somewhere else: what they write there would be lost once they meet this mesh", strings.Join(r.Lost, ", "))
+		out += fmt.Sprintf(". Be sure that %s cannot work on together somewhere else: what they write there would be lost once they meet this mesh", strings.Join(slices.Concat(r.Lost, r.Witnesses), ", "))
+	}
+	if len(r.Witnesses) > 0 {
+		out += ". The witness must join anew"
 	}
 	return out
 }

@@ -26,6 +26,8 @@ func TestAMeshIsRecoveredOnlyWithoutAQuorumAndFromTheLongestLog(t *testing.T) {
 	}{
 		{"two of three are lost", status.Mesh{Peers: []status.Peer{voter("a", 2, 9), lost("b"), lost("c")}}, "", "b c"},
 		{"a worker has no part in it", status.Mesh{Peers: []status.Peer{voter("a", 2, 9), lost("b"), {Name: "w", Raft: "none", Worker: true}}}, "", "b"},
+		{"a witness that answers makes a quorum", status.Mesh{Peers: []status.Peer{voter("a", 2, 9), lost("b")}, Witnesses: []status.Peer{voter("w", 2, 9)}}, "2 of 3 voters answer", ""},
+		{"one that is lost does not", status.Mesh{Peers: []status.Peer{voter("a", 2, 9), lost("b")}, Witnesses: []status.Peer{lost("w")}}, "", "b"},
 		{"a quorum works", status.Mesh{Quorum: true, Peers: []status.Peer{voter("a", 2, 9)}}, "has a quorum", ""},
 		{"a quorum could", status.Mesh{Peers: []status.Peer{voter("a", 2, 9), voter("b", 2, 9), lost("c")}}, "2 of 3 voters answer", ""},
 		{"a peer without a vote has more", status.Mesh{Peers: []status.Peer{voter("a", 2, 8), lost("b"), lost("c"), spare}}, "d has writes that a lacks", ""},

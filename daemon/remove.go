@@ -40,6 +40,10 @@ func Remove(ctx context.Context, cfg *rest.Config, name string, force bool, say 
 	if err := m.CheckQuorum(); err != nil {
 		return err
 	}
+	if i := slices.IndexFunc(m.Witnesses, func(p status.Peer) bool { return p.Name == name }); i >= 0 {
+		say("removing the witness " + name)
+		return removeWitness(ctx, cfg, m, m.Witnesses[i])
+	}
 	l, err := newLeaving([]*rest.Config{cfg}, name, false)
 	if err != nil {
 		return err

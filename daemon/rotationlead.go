@@ -91,6 +91,9 @@ func (p *peer) prepareStep(ctx context.Context, r *identity.RotationRecord) erro
 	switch r.Step {
 	case identity.StepSign:
 		if r.Theft { // pods get tokens of the new key while the old one still checks
+			if err := p.dropWitness(ctx); err != nil {
+				return err
+			}
 			return p.rotateTokenKey(ctx, r.Started)
 		}
 	case identity.StepServe: // tokens name the authority of API servers, which changes now

@@ -15,6 +15,7 @@ func (p *peer) listParts() []Part {
 	parts := []Part{
 		{Name: "files", Run: p.keepOpen},                                // before all: closed when all others have ended
 		{Name: "port", Run: p.port.Run},                                 // first: the others speak through it
+		{Name: "witness", Run: p.witnesses.Run},                         // before the store, which needs its vote to hand over when it stops
 		{Name: "store", Run: p.runStore},                                // everything reads it
 		{Name: "gossip", Run: p.pool.Run},                               // membership and health: the store's voters and the data plane follow it
 		{Name: "api", Run: p.api.Run},                                   // after the store: its clients are all below

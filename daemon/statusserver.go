@@ -31,17 +31,18 @@ const (
 
 // statusServer answers `skein status`. It reads nothing that needs a quorum.
 type statusServer struct {
-	self     member.Name
-	cluster  string
-	store    *raftstore.Store
-	pool     *gossip.Pool
-	nodes    listers.NodeLister
-	apiOnly  func(peer string) bool
-	records  func() map[member.Name]string // peers on record and their addresses
-	certs    *certificates
-	troubles *troubles
-	backups  *backup.Server
-	log      *slog.Logger
+	self      member.Name
+	cluster   string
+	store     *raftstore.Store
+	pool      *gossip.Pool
+	nodes     listers.NodeLister
+	apiOnly   func(peer string) bool
+	records   func() map[member.Name]string // peers on record and their addresses
+	certs     *certificates
+	troubles  *troubles
+	backups   *backup.Server
+	witnesses func(context.Context, []status.Peer, map[member.ServerID]string) []status.Peer
+	log       *slog.Logger
 
 	fencingTime time.Duration
 }
@@ -102,7 +103,7 @@ func (s *statusServer) collectStatus(ctx context.Context) *status.Mesh {
 		s.describeNode(&row)
 		m.Peers = append(m.Peers, row)
 	}
-	m.Backups = s.describeBackups(ctx)
+	m.Witnesses, m.Backups = s.witnesses(ctx, m.Peers, conditions[st.Leader].Votes), s.describeBackups(ctx)
 	if r, err := readRotation(s.store.Local()); err == nil && r != nil {
 		var now rotation.Status
 		if summarizeRotation(r, &now); now.UnderWay() {

@@ -154,8 +154,8 @@ func (s *Surroundings) LossForGood() string {
 func describeFinalLoss(m *status.Mesh, name string) string {
 	var others []string
 	voters, votes := 0, false
-	for _, p := range m.Peers {
-		if p.Name != name {
+	for _, p := range m.Machines() {
+		if p.Name != name && !p.Witness {
 			others = append(others, p.Name)
 		}
 		if p.Votes() {
@@ -174,9 +174,9 @@ func describeFinalLoss(m *status.Mesh, name string) string {
 func describeLoss(m *status.Mesh, name string) string {
 	var voters, silent, rest []string
 	votes := false
-	for _, p := range m.Peers {
+	for _, p := range m.Machines() {
 		here := isAnswering(p)
-		if p.Name != name && here {
+		if p.Name != name && here && !p.Witness {
 			rest = append(rest, p.Name)
 		}
 		if !p.Votes() {

@@ -6,23 +6,25 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"strconv"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/role"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
 )
 
 // checkClass refuses a joiner that asks for more than its token gives, and a worker that
 // does not come from the address it names: its certificate is good for no other.
-func checkClass(req identity.JoinRequest, workerToken bool, from string) error {
+func checkClass(req identity.JoinRequest, workerToken, hasEnoughFull bool, from string) error {
 	at, _ := netip.ParseAddr(from)
 	switch worker := identity.IsWorkerRequest(req.Requests); {
 	case workerToken && !worker:
 		return &refusal{code: http.StatusForbidden, message: "the token admits workers only", hint: "`skein token create` makes one for a full peer"}
-	case worker && !workerToken:
+	case worker && !workerToken && !hasEnoughFull:
 		return &refusal{code: http.StatusForbidden, message: "the token is not a worker's", hint: "`skein token create --worker` makes one"}
 	case worker && req.APIOnly:
 		return &refusal{code: http.StatusBadRequest, message: "a worker runs pods: without an engine it has nothing to do"}
@@ -33,6 +35,16 @@ func checkClass(req identity.JoinRequest, workerToken bool, from string) error {
 		}
 	}
 	return nil
+}
+
+// countEnoughFull returns the number of full peers if further machines are to be workers, else 0.
+// Those that are lost do not count.
+func (s *joinServer) countEnoughFull(known []v1alpha1.Peer) int {
+	enough, _ := strconv.Atoi(setting.Find(s.store.Local(), setting.FullPeers)) // Find has checked it
+	if n := len(listFullPeers(slices.DeleteFunc(slices.Clone(known), s.isGone), "")); n >= enough {
+		return n
+	}
+	return 0
 }
 
 // checkWorkerIdentity lets a worker have only a name and a server id that no other machine has,

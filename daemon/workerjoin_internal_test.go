@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"encoding/json"
 	"net/http"
 	"net/netip"
 	"reflect"
@@ -12,6 +13,8 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/setting"
+	"skein.dev/skein/api/store"
 	"skein.dev/skein/identity"
 )
 
@@ -59,7 +62,7 @@ func TestATokenAdmitsWhatItWasMadeFor(t *testing.T) {
 		{"nor does it take its id", true, sameID, http.StatusConflict},
 		{"nor the name of all API servers", true, server, http.StatusConflict},
 	} {
-		token, err := s.tokens.createToken(t.Context(), 1, time.Hour, row.token)
+		token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{worker: row.token})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,7 +73,7 @@ func TestATokenAdmitsWhatItWasMadeFor(t *testing.T) {
 	if known := s.joined(t); len(known) > 0 {
 		t.Errorf("on record: %+v", known)
 	}
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, true)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{worker: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +114,7 @@ func TestATokenAdmitsWhatItWasMadeFor(t *testing.T) {
 func TestAMachineStaysTheSameInAnotherRole(t *testing.T) {
 	s := newJoinServer(t)
 	makeToken := func(worker bool) identity.Token {
-		token, err := s.tokens.createToken(t.Context(), 1, time.Hour, worker)
+		token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{worker: worker})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -156,5 +159,49 @@ func TestAMachineStaysTheSameInAnotherRole(t *testing.T) {
 	}
 	if code, _ := join(full, requests, "f"); code != http.StatusUnauthorized {
 		t.Errorf("the token by which it was a full peer makes it one again: %d", code)
+	}
+}
+
+func TestFromEnoughFullPeersOnMachinesJoinAsWorkers(t *testing.T) {
+	s := newJoinServer(t)
+	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	told := func(name string, mayBeWorker bool) int {
+		req := joinAs(t, name)
+		req.MayBeWorker, req.Callback = mayBeWorker, &identity.Callback{}
+		var check identity.JoinCheck
+		_ = json.Unmarshal(ask(t, s, token, req).Body.Bytes(), &check) // a refusal tells nothing
+		return check.EnoughFullPeers
+	}
+	if n := told("second", true); n != 0 {
+		t.Errorf("a mesh of one says that %d are enough", n)
+	}
+	if _, err := s.store.Propose(t.Context(), store.Txn{Ops: []store.Op{{Key: setting.Key(setting.FullPeers), Value: []byte("1")}}}); err != nil {
+		t.Fatal(err)
+	}
+	if joiner, promoted, successor := told("second", true), told("second", false), told("first", true); joiner != 1 || promoted != 0 || successor != 0 {
+		t.Errorf("a joiner is told %d, one that must be a full peer %d, one in the place of a full peer %d", joiner, promoted, successor)
+	}
+	worker := joinAs(t, "second")
+	keys, err := identity.NewWorkerKey()
+	if err == nil {
+		worker.Requests, err = identity.Requests(worker.Name, keys)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 2 { // the first reply is lost
+		if w := askFrom(t, worker.Addresses[0].String(), s, token, worker); w.Code != http.StatusOK || s.joined(t)[0].Spec.Class != v1alpha1.Worker {
+			t.Errorf("as a worker: %d %s", w.Code, w.Body)
+		}
+	}
+	full, err := identity.JoinKeys()
+	if full[identity.UsePeer] = keys[identity.UseWorker]; err == nil {
+		worker.Requests, err = identity.Requests(worker.Name, full)
+	}
+	if w := askFrom(t, worker.Addresses[0].String(), s, token, worker); err != nil || w.Code != http.StatusUnauthorized {
+		t.Errorf("the worker becomes a full peer by the same use: %d, %v", w.Code, err)
 	}
 }

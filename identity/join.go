@@ -40,6 +40,8 @@ type JoinRequest struct {
 	// Requests are certificate requests in PEM, one for each of JoinUses, or that of a
 	// worker alone.
 	Requests map[Use][]byte `json:"requests"`
+	// MayBeWorker says that the joiner would rather be a worker than one full peer too many.
+	MayBeWorker bool `json:"mayBeWorker,omitempty"`
 	// Callback asks only whether the joiner would be admitted and can be
 	// reached: the reply is a JoinCheck, and nothing is stored.
 	Callback *Callback `json:"callback,omitempty"`
@@ -67,6 +69,10 @@ func (c Callback) Respond(challenge []byte) []byte {
 
 // JoinCheck is the reply to a joiner that would be admitted.
 type JoinCheck struct {
+	// EnoughFullPeers is set, and nothing else, if the joiner is to ask again as a worker: the
+	// number of those that the mesh has.
+	EnoughFullPeers int `json:"enoughFullPeers,omitempty"`
+
 	Time time.Time `json:"time"`
 	// Peers are those that live; the joiner must reach them.
 	Peers    []PeerAddress     `json:"peers"`

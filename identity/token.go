@@ -20,6 +20,8 @@ type Token struct {
 	Secret string // sixteen of a-z and 0-9
 	CAHash string // hex SHA-256, see Keyring.CAHash
 	Worker bool   // it admits workers only
+	// Witness says that it admits a witness, and no peer of any class.
+	Witness bool
 }
 
 const (
@@ -27,10 +29,13 @@ const (
 	// workerPrefix begins a token that admits workers only. The mesh goes by its record: the
 	// prefix tells the joiner what to ask for.
 	workerPrefix = "skein1w"
-	tokenChars   = "abcdefghijklmnopqrstuvwxyz0123456789"
-	idLen        = 6
-	secretLen    = 16
-	tokenForm    = "skein1.<id>.<secret>.<hash>"
+	// witnessPrefix begins a witness's token. It is part of what the mesh has on record: with
+	// another prefix, or to a program that knows no witness, the token is wrong.
+	witnessPrefix = "skein1v"
+	tokenChars    = "abcdefghijklmnopqrstuvwxyz0123456789"
+	idLen         = 6
+	secretLen     = 16
+	tokenForm     = "skein1.<id>.<secret>.<hash>"
 )
 
 // The reasons for which a token is refused.
@@ -64,6 +69,9 @@ func (t Token) String() string {
 	if t.Worker {
 		prefix = workerPrefix
 	}
+	if t.Witness {
+		prefix = witnessPrefix
+	}
 	return strings.Join([]string{prefix, t.ID, t.Secret, t.CAHash}, ".")
 }
 
@@ -78,7 +86,7 @@ func ParseToken(s string) (Token, error) {
 	switch {
 	case s == "":
 		return bad("it is empty")
-	case parts[0] != tokenPrefix && parts[0] != workerPrefix:
+	case parts[0] != tokenPrefix && parts[0] != workerPrefix && parts[0] != witnessPrefix:
 		return bad("it does not begin with " + tokenPrefix)
 	case len(parts) != 4:
 		return bad(fmt.Sprintf("it has %d parts, not 4", len(parts)))
@@ -90,7 +98,9 @@ func ParseToken(s string) (Token, error) {
 	if sum, err := hex.DecodeString(parts[3]); err != nil || len(sum) != 32 {
 		return bad("its hash is not 64 hex digits; was it cut off?")
 	}
-	return Token{ID: parts[1], Secret: parts[2], CAHash: strings.ToLower(parts[3]), Worker: parts[0] == workerPrefix}, nil
+	return Token{
+		ID: parts[1], Secret: parts[2], CAHash: strings.ToLower(parts[3]), Worker: parts[0] == workerPrefix, Witness: parts[0] == witnessPrefix,
+	}, nil
 }
 
 // CheckCluster fails with ErrTokenOtherCluster if t was made for another mesh.

@@ -12,7 +12,7 @@ import (
 )
 
 // TokensPath is the API path of join tokens: GET lists them, POST makes one with
-// the queries ttl (a duration), uses and worker (true or false), and DELETE with the query id=ID revokes
+// the queries ttl (a duration), uses, worker and witness (true or false), and DELETE with the query id=ID revokes
 // one. GET and DELETE return a TokenList, POST a NewTokenReply. Only administrators
 // may ask.
 const TokensPath = "/mesh/v1/tokens"
@@ -46,6 +46,8 @@ type TokenRecord struct {
 	Joined []Joiner `json:"joined,omitempty"`
 	// Worker says that machines join with the token as workers.
 	Worker bool `json:"worker,omitempty"`
+	// Witness says that the token admits a witness.
+	Witness bool `json:"witness,omitempty"`
 }
 
 // Joiner is a machine that a join token admitted.
@@ -56,16 +58,22 @@ type Joiner struct {
 	Fingerprint string    `json:"fingerprint"`
 	From        string    `json:"from,omitempty"` // where it asked from
 	At          time.Time `json:"at"`
+	// Worker says that it came as a worker. Only as that it may try again.
+	Worker bool `json:"worker,omitempty"`
 }
 
 // Record returns the stored form of t, good for ttl and so many uses.
 func (t Token) Record(uses int, ttl time.Duration, now time.Time) TokenRecord {
 	now = now.UTC().Truncate(time.Second)
-	return TokenRecord{ID: t.ID, Hash: t.hashSecret(), Created: now, Expires: now.Add(ttl), Uses: uses, Worker: t.Worker}
+	return TokenRecord{ID: t.ID, Hash: t.hashSecret(), Created: now, Expires: now.Add(ttl), Uses: uses, Worker: t.Worker, Witness: t.Witness}
 }
 
 func (t Token) hashSecret() []byte {
-	sum := sha256.Sum256([]byte("skein join token\n" + t.ID + "." + t.Secret))
+	purpose := "skein join token\n"
+	if t.Witness {
+		purpose = "skein witness token\n"
+	}
+	sum := sha256.Sum256([]byte(purpose + t.ID + "." + t.Secret))
 	return sum[:]
 }
 
@@ -97,7 +105,9 @@ func (r TokenRecord) Admit(by Joiner) (TokenRecord, error) {
 
 // HasAdmitted reports whether the machine by has spent one of the uses.
 func (r TokenRecord) HasAdmitted(by Joiner) bool {
-	return slices.ContainsFunc(r.Joined, func(j Joiner) bool { return j.Fingerprint == by.Fingerprint })
+	return by.Fingerprint != "" && slices.ContainsFunc(r.Joined, func(j Joiner) bool {
+		return j.Fingerprint == by.Fingerprint && (by.Worker || !j.Worker)
+	})
 }
 
 // Expired says that the token's time is over.

@@ -112,7 +112,7 @@ func (c Credentials) sendHello(ctx context.Context, t *tls.Conn, want member.Ser
 }
 
 // connects reports whether peers of the two meshes speak p with each other.
-func (p Protocol) connects(a, b Mesh) bool { return a == b || p == Keys && a.Cluster == b.Cluster }
+func (p Protocol) connects(a, b Mesh) bool { return a == b || p.goesByKey() && a.Cluster == b.Cluster }
 
 // describeMeshMismatch says which of cluster and incarnation differ.
 func describeMeshMismatch(there, here Mesh) string {

@@ -6,7 +6,7 @@
 // Its invariant: a connection handed out for a peer protocol belongs to the
 // peer that RemoteServerID names, of this mesh and this incarnation; and no
 // number of API connections, idle or hostile, delays the handing out. Only on
-// [Keys] the other end has proven no more than to have a key.
+// [Keys] and [Witness] the other end has proven no more than to have a key.
 package link
 
 import (
@@ -43,9 +43,14 @@ const (
 	// replacement: it still has the old authorities, and maybe an old incarnation. So
 	// neither is checked, and Authorize and the protocol's server decide by the key alone.
 	Keys Protocol = "skein-keys/1"
+	// Witness carries the [Tunnels] of a witness. As on Keys, both ends go by the key alone.
+	Witness Protocol = "skein-witness/1"
 
 	prefix = "skein-"
 )
+
+// goesByKey reports whether p asks for neither an authority nor an incarnation.
+func (p Protocol) goesByKey() bool { return p == Keys || p == Witness }
 
 // DefaultPort is the port of the API, of peer links and of gossip.
 const DefaultPort = 6443
@@ -55,7 +60,7 @@ type Remote struct {
 	ServerID    member.ServerID
 	Name        member.Name
 	Fingerprint string // of the key, see peerid.Fingerprint
-	// Expired says that the certificate is outside its validity; on Keys also that no
+	// Expired says that the certificate is outside its validity; on Keys and Witness also that no
 	// authority has signed it that this peer trusts.
 	Expired     bool
 	Certificate *x509.Certificate
@@ -137,7 +142,7 @@ func (c *Conn) Remote() Remote { return c.remote }
 func (c Credentials) identifyPeer(state tls.ConnectionState, now time.Time) (Remote, error) {
 	proto := Protocol(state.NegotiatedProtocol)
 	expired, err := peerid.Verify(state.PeerCertificates, c.Roots(), now)
-	if err != nil && (proto != Keys || len(state.PeerCertificates) == 0) {
+	if err != nil && (!proto.goesByKey() || len(state.PeerCertificates) == 0) {
 		return Remote{}, err
 	}
 	leaf := state.PeerCertificates[0]

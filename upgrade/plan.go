@@ -200,7 +200,8 @@ func (s Survey) findUnwell(steps []Step) []Refusal {
 	for _, t := range listTroubles(s.Mesh, steps) {
 		// What does not answer was told already, and who goes back may be unwell for that reason.
 		goesBack := s.Back && slices.ContainsFunc(steps, func(s Step) bool { return s.Peer == t.peer })
-		if s.States[t.peer] == nil || goesBack {
+		isWitness := slices.ContainsFunc(s.Mesh.Witnesses, func(w status.Peer) bool { return w.Name == t.peer })
+		if s.States[t.peer] == nil && !isWitness || goesBack {
 			continue
 		}
 		out = append(out, Refusal{t.peer, t.Message, strings.TrimPrefix(t.Remedy+"; or --force, if the upgrade is to mend it", "; ")})
@@ -218,10 +219,10 @@ type peerTrouble struct {
 // mends, or does not mind.
 func listTroubles(m *status.Mesh, steps []Step) []peerTrouble {
 	var out []peerTrouble
-	for _, p := range m.Peers {
+	for _, p := range m.Machines() {
 		upgraded := slices.ContainsFunc(steps, func(s Step) bool { return s.Peer == p.Name })
 		for _, t := range p.Troubles {
-			if p.Stranger || t.Reason == status.Cordoned || t.Reason == status.OldProgram && upgraded {
+			if p.Stranger || p.Witness && !p.Votes() || t.Reason == status.Cordoned || t.Reason == status.OldProgram && upgraded {
 				continue
 			}
 			out = append(out, peerTrouble{t, p.Name})

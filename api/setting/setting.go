@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"skein.dev/skein/api/store"
@@ -19,6 +20,9 @@ const Path = "/mesh/v1/settings"
 
 // Voters is how many peers vote in the store: 1, 3 or 5, or BySize.
 const Voters = "voters"
+
+// FullPeers is the number of full peers from which on machines join as workers.
+const FullPeers = "full-peers"
 
 // BySize has as many peers vote as the mesh can use, at most five.
 const BySize = "auto"
@@ -49,9 +53,20 @@ type definition struct {
 
 func listDefinitions() []definition {
 	return []definition{{
+		// Beyond twenty the store's leader spends a tenth of a core on them: docs/guarantees.md.
+		Setting{Name: FullPeers, Default: "20", Meaning: "from so many full peers on, machines that join become workers: 1 or more"},
+		isPositive,
+	}, {
 		Setting{Name: Voters, Default: BySize, Meaning: "how many peers vote in the store: 1, 3, 5, or auto, by the size of the mesh"},
 		oneOf(BySize, "1", "3", "5"),
 	}}
+}
+
+func isPositive(value string) error {
+	if n, err := strconv.Atoi(value); err != nil || n < 1 {
+		return errors.New("want a number, 1 or more")
+	}
+	return nil
 }
 
 func oneOf(values ...string) func(string) error {

@@ -33,7 +33,29 @@ func (m *Mesh) Diagnose(now time.Time) {
 		p.Troubles = append(p.findTroubles(m.Quorum), m.findClockTrouble(p)...)
 		m.Healthy = m.Healthy && len(p.Troubles) == 0
 	}
+	for i := range m.Witnesses {
+		w := &m.Witnesses[i]
+		w.diagnoseWitness()
+		m.Healthy = m.Healthy && len(w.Troubles) == 0
+	}
 	m.setOutlook()
+}
+
+// diagnoseWitness sets Status, StatusSince and Troubles of a witness.
+func (p *Peer) diagnoseWitness() {
+	p.Status, p.StatusSince, p.Troubles = ready, p.Since, nil
+	switch {
+	case !p.Answers:
+		p.Status = "NotReady"
+		p.Troubles = []Trouble{{Dead, "the witness does not answer", "`skein witness`" + p.onThisPeer() + " says why; if it is lost for good: `skein remove " + p.Name + "`"}}
+	case len(p.Unreached) > 0:
+		names := strings.Join(p.Unreached, ", ")
+		p.Troubles = []Trouble{{Silent, "the witness does not reach " + names + ", and is of no use there", "wait, or open TCP 6443 on " + names + " for " + p.Name}}
+	case p.Disk != nil && p.Disk.Full:
+		p.Troubles = []Trouble{{DiskFull, "the disk is full: the witness cannot vote", "make room" + p.onThisPeer()}}
+	case p.Disk != nil && p.Disk.Error != "":
+		p.Troubles = []Trouble{{DiskFails, "its disk fails: " + p.Disk.Error, "it goes on by itself when it can write"}}
+	}
 }
 
 // setStatus sets the peer's Status as `kubectl get nodes` has it. Without a quorum the
@@ -232,12 +254,12 @@ func (m *Mesh) setOutlook() {
 // findOutage lists the voters that do not answer or cannot write to their disks.
 func (m *Mesh) findOutage() store.Outage {
 	o := store.Outage{Kind: store.ErrNoQuorum}
-	for _, p := range m.Peers {
+	for _, p := range m.Machines() {
 		if !p.Votes() {
 			continue
 		}
 		o.Voters++
-		if !p.Answers {
+		if !p.Answers || len(p.Unreached) > 0 {
 			o.Unreachable = append(o.Unreachable, p.Name)
 		} else if p.Disk != nil && p.Disk.Full {
 			o.DiskFull = append(o.DiskFull, p.Name)

@@ -6,6 +6,7 @@
 package status
 
 import (
+	"slices"
 	"time"
 
 	"skein.dev/skein/api/member"
@@ -32,6 +33,8 @@ type Mesh struct {
 	// Leaders are names of peers, empty where there is no leader.
 	Leaders Leaders `json:"leaders"`
 	Peers   []Peer  `json:"peers"`
+	// Witnesses only vote. There is at most one, and for a moment the one that was removed.
+	Witnesses []Peer `json:"witnesses,omitempty"`
 	// Answered names the peer this status comes from; empty: no peer answered,
 	// and all there is comes from the machine where the question was asked.
 	Answered string `json:"answered"`
@@ -42,6 +45,9 @@ type Mesh struct {
 	// Store holds figures of the answering peer's log, for benchmarks.
 	Store Store `json:"store"`
 }
+
+// Machines returns the peers and after them the witnesses.
+func (m *Mesh) Machines() []Peer { return slices.Concat(m.Peers, m.Witnesses) }
 
 // Backups is how it goes with the mesh's own backups.
 type Backups struct {
@@ -104,6 +110,10 @@ type Peer struct {
 	APIOnly bool `json:"apiOnly,omitempty"`
 	// Worker says that the machine runs pods and has no replica of the cluster's state.
 	Worker bool `json:"worker,omitempty"`
+	// Witness says that the machine is among Mesh.Witnesses.
+	Witness bool `json:"witness,omitempty"`
+	// Unreached are peers that answer, and to which a witness is not connected.
+	Unreached []string `json:"unreached,omitempty"`
 	// Disk is the file system with the peer's data, if it answers.
 	Disk *Disk `json:"disk,omitempty"`
 	// Clock is the time on its machine when it answered.

@@ -131,9 +131,7 @@ func TestADatabaseRunsElsewhereOnceItsLostMachineHasEndedIt(t *testing.T) {
 // Without fencing a machine that is only cut off is easily taken for one that is off. It
 // also shows that the test above would see two writers.
 func TestAHumanWhoIsWrongGetsTwoDatabases(t *testing.T) {
-	if os.Getenv("NIGHTLY") == "" {
-		t.Skip("it says little of Skein for a minute: `make nightly` runs it")
-	}
+	skipUnlessNightly(t)
 	healthy(t)
 	beats, lost := startWriter(t, "run")
 	alive := client(t, others(lost)[0])

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/daemon"
+)
+
+func newWitness(c Config) *cobra.Command {
+	var cfg daemon.WitnessConfig
+	var name string
+	var given joinToken
+	cmd := &cobra.Command{
+		Use:   "witness [ADDRESS --token-file FILE]",
+		Short: "Give two peers a third vote from this machine, so that either of them may be lost",
+		Long: "witness votes in the store of a mesh and keeps the end of its log, encrypted. It runs no pods, has neither the cluster's " +
+			"state nor a key of it, opens no port and needs no root. It stays in the foreground. The first time it joins the mesh at " +
+			"ADDRESS with a token of `skein token create --witness`; later it needs neither.",
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if name == "" {
+				if name, err = os.Hostname(); err != nil {
+					return fmt.Errorf("find this machine's name: %w", err)
+				}
+			}
+			cfg.Address, cfg.Name = strings.Join(args, ""), member.Name(strings.ToLower(name))
+			cfg.ReadToken = sync.OnceValues(func() (string, error) { return given.readToken(c.Streams.In) })
+			if err := daemon.RunWitness(cmd.Context(), cfg, c.Streams.ErrOut); err != nil {
+				c.printError(err)
+				return exitCode(daemon.ExitCode(err))
+			}
+			return nil
+		},
+	}
+	cmd.Flags().StringVar(&cfg.DataDir, "data-dir", "/var/lib/skein-witness", "directory for the witness's key and log")
+	cmd.Flags().StringVar(&name, "name", "", "what the mesh calls it (default: the host name)")
+	cmd.Flags().StringVar(&cfg.LogLevel, "log-level", "info", "debug, info, warn or error")
+	given.addFlags(cmd.Flags())
+	return cmd
+}

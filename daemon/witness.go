@@ -1,0 +1,275 @@
+package daemon
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/peerid"
+	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/identity"
+	"skein.dev/skein/link"
+	"skein.dev/skein/raftstore"
+)
+
+// WitnessConfig configures a witness.
+type WitnessConfig struct {
+	// DataDir holds its key and its log. Required.
+	DataDir string
+	// Address is where a full peer is, as people write it: needed to join, later only if all full
+	// peers have moved. It is kept, and tried for each peer that is not at its own address.
+	Address string
+	// Name and ReadToken, which returns the join token, are needed only to join.
+	Name      member.Name
+	ReadToken func() (string, error)
+	// LogLevel is debug, info, warn or error.
+	LogLevel string
+}
+
+// errWitnessRemoved ends a witness that has no part in its mesh any more.
+var errWitnessRemoved = errors.New("the mesh has removed this witness, or was recovered without it")
+
+// witness is one running witness: a server of the store without state (raftstore/witness.go), and
+// nothing else. It listens on no port: it keeps a tunnel to each full peer, and knows them by their
+// keys.
+type witness struct {
+	dataDir string
+	creds   link.Credentials // but for Authorize
+	given   string           // where a full peer was said to be
+	tunnels *link.Tunnels
+	changed chan struct{} // holds a value when the full peers are others
+	log     *slog.Logger
+
+	mu    sync.Mutex // guards state
+	state witnessState
+}
+
+// RunWitness runs the witness in c.DataDir until ctx ends, and first joins a mesh if there is none.
+// Its log goes to out. It needs no privileges. Starting it again mends no error that has
+// guard.ExitConfig as its [ExitCode].
+func RunWitness(ctx context.Context, c WitnessConfig, out io.Writer) (err error) {
+	w := &witness{dataDir: c.DataDir, tunnels: link.NewTunnels(link.Raft, link.Peer), changed: make(chan struct{}, 1)}
+	if w.log, err = newLogger(out, c.LogLevel); err != nil {
+		return &configError{err}
+	}
+	if c.Address != "" {
+		if c.Address, err = parseJoinAddress(c.Address); err != nil {
+			return &configError{err}
+		}
+	}
+	if w.state, err = loadWitness(c.DataDir); err != nil {
+		return err
+	}
+	if w.state.Token == "" {
+		if err := w.state.joinMesh(ctx, c); err != nil {
+			return err
+		}
+	}
+	if err = w.state.resume(c); err == nil {
+		w.given = w.state.Address
+		err = w.run(ctx)
+	}
+	if errors.Is(err, errWitnessRemoved) || errors.Is(err, errOtherToken) || errors.Is(err, raftstore.ErrLost) {
+		return &configError{hint.Add(err, "to join anew: `skein remove "+string(w.state.Name)+"` on a peer that still shows it, delete "+c.DataDir+", and use a new token")}
+	}
+	return err
+}
+
+func (w *witness) run(ctx context.Context) error {
+	cert, err := w.state.Pair.TLS()
+	if err != nil {
+		return err
+	}
+	id, mesh := identity.WitnessID(peerid.Fingerprint(cert.Leaf)), link.Mesh{Cluster: w.state.Mesh.Cluster.ID}
+	w.creds = link.Credentials{
+		Self: id, Certificate: func() (*tls.Certificate, error) { return &cert, nil }, Roots: x509.NewCertPool, Mesh: func() link.Mesh { return mesh },
+	}
+	s, err := raftstore.Open(raftstore.Config{
+		Dir: filepath.Join(w.dataDir, raftDir), ServerID: id, Name: w.state.Name, Address: "tunnel",
+		Raft: w.raftNetwork(link.Raft), PeerRPC: w.raftNetwork(link.Peer), Log: w.log.With("component", "store"),
+		ListReached: w.tunnels.ListOpen,
+	})
+	if err != nil {
+		return err
+	}
+	w.log.InfoContext(ctx, "witness starts", "witness", w.state.Name)
+	err = RunParts(ctx, w.log, []Part{
+		{Name: "tunnels", Run: w.keepTunnels}, // the store may hand over through them when it stops
+		{Name: "store", Run: s.Run},
+	})
+	return errors.Join(err, s.Close())
+}
+
+func (w *witness) raftNetwork(proto link.Protocol) raftstore.Network {
+	return raftstore.Network{
+		Listener: w.tunnels.Listener(proto),
+		Dial: func(_ context.Context, id member.ServerID, _ string) (net.Conn, error) {
+			return w.tunnels.Dial(id, proto)
+		},
+	}
+}
+
+func (w *witness) listPeers() []identity.PeerAddress {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.state.Mesh.Peers
+}
+
+// keepTunnels keeps a tunnel to each full peer until ctx ends, or the mesh has no such witness.
+func (w *witness) keepTunnels(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var all sync.WaitGroup
+	defer all.Wait()
+	defer cancel(nil)
+	kept := map[identity.PeerAddress]context.CancelFunc{}
+	for {
+		want := w.listPeers()
+		for p, forget := range kept {
+			if !slices.Contains(want, p) {
+				forget()
+				delete(kept, p)
+			}
+		}
+		for _, p := range want {
+			if kept[p] == nil {
+				own, forget := context.WithCancel(ctx)
+				kept[p] = forget
+				all.Go(func() {
+					if w.keepTunnel(own, p) != nil {
+						cancel(errWitnessRemoved)
+					}
+				})
+			}
+		}
+		select {
+		case <-w.changed:
+		case <-ctx.Done():
+			if err := context.Cause(ctx); errors.Is(err, errWitnessRemoved) {
+				return err
+			}
+			return nil
+		}
+	}
+}
+
+// witnessRedial is the longest pause between two attempts to reach a peer: one that comes back may
+// have no quorum until then.
+const witnessRedial = 2 * time.Second
+
+// keepTunnel connects to p again and again until ctx ends. Its only error is errWitnessRemoved.
+func (w *witness) keepTunnel(ctx context.Context, p identity.PeerAddress) error {
+	addresses := slices.Compact([]string{p.Address, w.given})
+	for wait, warned := time.Duration(0), false; sleep.For(ctx, wait) == nil; wait = min(max(2*wait, firstReconnect/4), witnessRedial) {
+		c, err := w.connectTo(ctx, p.Fingerprint, addresses[0])
+		switch {
+		case errors.Is(err, errWitnessRemoved):
+			return err
+		case err == nil:
+			began := time.Now()
+			w.log.InfoContext(ctx, "the witness is connected", "peer", p.Name, "address", addresses[0])
+			err := w.tunnels.Serve(ctx, c, true)
+			if w.log.DebugContext(ctx, "a tunnel has ended", "peer", p.Name, "err", err); time.Since(began) > witnessCheck {
+				wait, warned = 0, false
+			}
+			continue
+		case !warned && wait == witnessRedial && addresses[0] == p.Address:
+			w.log.WarnContext(ctx, "the witness does not reach a peer; if `skein status` there shows no witness, it must join anew",
+				"peer", p.Name, "address", p.Address, "err", err)
+			warned = true
+		}
+		slices.Reverse(addresses)
+	}
+	return nil
+}
+
+// connectTo returns a link to the full peer with that key, once it has welcomed this witness. A peer
+// keeps its key when it moves, or becomes another server of the store.
+func (w *witness) connectTo(ctx context.Context, fingerprint, address string) (*link.Conn, error) {
+	creds := w.creds
+	creds.Authorize = func(r link.Remote) error {
+		if r.Fingerprint != fingerprint {
+			return link.ErrOtherPeer
+		}
+		return nil
+	}
+	dialer, err := link.NewDialer(creds)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, reachWithin)
+	defer cancel()
+	c, err := dialer.Dial(ctx, address, link.Witness, "")
+	if err != nil {
+		return nil, err
+	}
+	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+	defer stop()
+	g, err := readGreeting(c)
+	if err == nil {
+		err = w.acceptGreeting(ctx, g)
+	}
+	if err != nil {
+		_ = c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// readGreeting reads one line of JSON, and no byte beyond it.
+func readGreeting(c io.Reader) (g identity.WitnessGreeting, err error) {
+	var line []byte
+	for b := []byte{0}; b[0] != '\n' && err == nil; line = append(line, b[0]) {
+		_, err = io.ReadFull(c, b)
+	}
+	if err == nil {
+		err = json.Unmarshal(line, &g)
+	}
+	if err != nil {
+		return g, fmt.Errorf("read greeting: %w", err)
+	}
+	return g, nil
+}
+
+// acceptGreeting takes over the full peers from g unless they are older than those it knows. It
+// fails unless g welcomes the witness to the incarnation whose log it keeps.
+func (w *witness) acceptGreeting(ctx context.Context, g identity.WitnessGreeting) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	known := w.state.Mesh
+	same := g.Cluster.Incarnation == known.Cluster.Incarnation
+	switch {
+	case known.Removed, same && g.Removed, g.Cluster.Supersedes(known.Cluster):
+		// For good: else it could make a quorum with a peer that was left out of the recovery.
+		w.state.Mesh.Removed = true
+		return errors.Join(errWitnessRemoved, w.state.write(w.dataDir))
+	case !same:
+		return fmt.Errorf("the peer is of incarnation %s: %w", g.Cluster.Incarnation, link.ErrOtherMesh)
+	case !g.Welcome:
+		return errors.New("the peer does not know this witness, and has no quorum to ask")
+	case len(g.Peers) == 0 || g.Revision < known.Revision:
+		return nil
+	}
+	if w.state.Mesh = g; slices.Equal(g.Peers, known.Peers) {
+		return nil
+	}
+	if err := w.state.write(w.dataDir); err != nil {
+		w.log.WarnContext(ctx, "addresses of the full peers were not saved", "err", err)
+	}
+	select {
+	case w.changed <- struct{}{}:
+	default:
+	}
+	return nil
+}

@@ -1,0 +1,125 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/identity"
+	"skein.dev/skein/link"
+	"skein.dev/skein/raftstore"
+)
+
+// witnessFile has a witnessState. Beside it a witness's data directory holds raftDir.
+const witnessFile = "witness.json"
+
+// witnessState is who a witness is, and what it knows of its mesh.
+type witnessState struct {
+	Name member.Name   `json:"name"`
+	Pair identity.Pair `json:"pair"`
+	// Token is the id of the one that it has joined with, empty until then.
+	Token string `json:"token,omitempty"`
+	// Address is where a full peer was last said to be.
+	Address string `json:"address,omitempty"`
+	// Mesh is the newest greeting.
+	Mesh identity.WitnessGreeting `json:"mesh,omitzero"`
+}
+
+// loadWitness returns the state in dataDir, the zero value if there is none.
+func loadWitness(dataDir string) (s witnessState, err error) {
+	raw, err := os.ReadFile(filepath.Join(dataDir, witnessFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return s, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(raw, &s)
+	}
+	if err != nil {
+		return s, fmt.Errorf("read witness: %w", err)
+	}
+	return s, nil
+}
+
+func (s witnessState) write(dataDir string) error {
+	raw, err := json.Marshal(s)
+	if err == nil {
+		err = replaceFile(filepath.Join(dataDir, witnessFile), raw)
+	}
+	if err != nil {
+		return fmt.Errorf("write witness: %w", err)
+	}
+	return nil
+}
+
+// joinMesh has the mesh at c.Address admit the witness. The key is on the disk before the mesh hears
+// of it, so that a join that was cut off can be repeated; the log is made before the state says that
+// it has joined, so that from then on a missing log is a lost one.
+func (s *witnessState) joinMesh(ctx context.Context, c WitnessConfig) error {
+	if c.Address == "" {
+		return hint.Add(fmt.Errorf("data directory %s: it holds no witness", c.DataDir), "`skein witness ADDRESS --token-file FILE` joins a mesh")
+	}
+	if _, err := loadRecord(c.DataDir); err == nil {
+		return hint.Add(fmt.Errorf("data directory %s: it holds a peer", c.DataDir), "a witness belongs on a third machine")
+	}
+	text, err := c.ReadToken()
+	if err != nil {
+		return err
+	}
+	token, err := identity.ParseToken(text)
+	if err != nil {
+		return err
+	}
+	if !token.Witness { // before it is sent: it may be worth all keys
+		return hint.Add(errors.New("the token is not a witness's"), "`skein token create --witness` makes one")
+	}
+	if _, err := reachPeer(ctx, c.Address); err != nil {
+		return err
+	}
+	if s.Name != c.Name {
+		if s.Pair, err = identity.NewWitnessPair(c.Name); err != nil {
+			return err
+		}
+		s.Name = c.Name
+	}
+	fingerprint, err := s.Pair.Fingerprint()
+	if err == nil {
+		err = makePrivate(c.DataDir)
+	}
+	if err == nil {
+		err = errors.Join(s.write(c.DataDir), raftstore.Create(filepath.Join(c.DataDir, raftDir), identity.WitnessID(fingerprint)))
+	}
+	if err != nil {
+		return err
+	}
+	req := identity.WitnessRequest{Name: s.Name, Fingerprint: fingerprint}
+	if err := link.Post(ctx, c.Address, token.CAHash, identity.WitnessJoinPath, token.String(), req, &s.Mesh); err != nil {
+		return fmt.Errorf("join %s: %w", c.Address, err)
+	}
+	s.Token, s.Address = token.ID, c.Address
+	return s.write(c.DataDir)
+}
+
+var errOtherToken = errors.New("this witness has joined already, with another token")
+
+// resume returns why a witness that has joined cannot run as c says, and keeps c's address.
+func (s *witnessState) resume(c WitnessConfig) error {
+	if s.Mesh.Removed {
+		return errWitnessRemoved
+	}
+	if c.Address == "" {
+		return nil
+	}
+	if text, err := c.ReadToken(); err == nil { // else there is none, or none any more
+		if token, err := identity.ParseToken(text); err == nil && token.ID != s.Token {
+			return errOtherToken
+		}
+	}
+	s.Address = c.Address
+	return s.write(c.DataDir)
+}
