@@ -67,6 +67,16 @@ func listExamples() map[string]string {
   skein setting change voters 3`,
 		"setting list":   `  skein setting list -o json`,
 		"setting change": `  skein setting change voters 3`,
+		"version": `  skein version
+  skein version -o json`,
+	}
+	maps.Copy(all, listImageAndLabExamples())
+	maps.Copy(all, listSnapshotExamples())
+	return all
+}
+
+func listImageAndLabExamples() map[string]string {
+	return map[string]string{
 		"image": `  docker save app:1 | skein image import -
   skein image list`,
 		"image import": `  skein image import app.tar
@@ -83,11 +93,7 @@ func listExamples() map[string]string {
 		"lab import": `  docker save app:1 | skein lab import -`,
 		"lab exec":   `  skein lab exec p1 -- ip addr`,
 		"lab cut":    `  skein lab cut p1 p2                         # from the rest; they reach each other`,
-		"version": `  skein version
-  skein version -o json`,
 	}
-	maps.Copy(all, listSnapshotExamples())
-	return all
 }
 
 func listSnapshotExamples() map[string]string {

@@ -94,7 +94,7 @@ func (s *witnessServer) Run(ctx context.Context) error {
 	for {
 		conn, err := l.Accept()
 		if err != nil {
-			return nil //nolint:nilerr // the port has been closed
+			return nil // the port has been closed
 		}
 		if c, ok := conn.(*link.Conn); ok {
 			all.Go(func() { s.serveWitness(ctx, c) })

@@ -42,13 +42,14 @@ func fullServers(ids []member.ServerID) []member.ServerID {
 // isCallAllowed reports whether a call may go from one server to another. Calls that carry or ask
 // for data are among full peers only.
 func isCallAllowed(kind callKind, from, to member.ServerID) bool {
-	switch {
-	case kind == callPing, kind == callCondition:
+	switch kind {
+	case callPing, callCondition:
 		return true
-	case kind == callReport:
+	case callReport:
 		return !to.IsWitness()
+	default:
+		return !from.IsWitness() && !to.IsWitness()
 	}
-	return !from.IsWitness() && !to.IsWitness()
 }
 
 // passLeadershipOn has a witness hand over the leadership whenever it has it, until ctx ends.
