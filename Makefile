@@ -11,7 +11,7 @@ LDFLAGS  = -s -w -X main.version=$(VERSION) $(KUBE_VERSION)
 AS_BUILT = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build images up down test test-vm sim chaos nightly bench lint generate clean
+.PHONY: help deps build witness images up down test test-vm sim chaos nightly bench lint generate clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -27,6 +27,10 @@ include mk/storage.mk
 
 build: deps programs ## build bin/skein with its programs
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/skein ./cmd/skein
+
+witness: ARCH ?= arm64
+witness: ## build bin/skein-arm64, or that of another ARCH, which is good for `skein witness` only
+	CGO_ENABLED=0 GOARCH=$(ARCH) $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/skein-$(ARCH) ./cmd/skein
 
 images: deps ## build the example images into build/images
 	$(AS_BUILT) $(GO) run ./examples/images build/images

@@ -277,6 +277,9 @@ func (s *Server) genericConfig(options *registry.Options) (*genericapiserver.Rec
 	if check := s.cfg.CheckDisk; check != nil {
 		c.AddReadyzChecks(healthz.NamedCheck("store-disk", func(*http.Request) error { return check() }))
 	}
+	if check := s.cfg.CheckClock; check != nil {
+		c.AddReadyzChecks(healthz.NamedCheck("clock", func(*http.Request) error { return check() }))
+	}
 	c.AddHealthChecks(healthz.NamedCheck("etcd", s.checkReplicaOpen)) // upstream's name of the store
 	c.AddHealthChecks(s.sealing.HealthChecks()...)
 	c.AggregatedDiscoveryGroupManager = aggregated.NewResourceManager("apis") // shared, else groups vanish from discovery

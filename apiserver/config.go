@@ -45,6 +45,8 @@ type Config struct {
 	ClientCA *trust.Bundle
 	// CheckDisk fails while the store cannot write to its disk; it is a check of /readyz. May be nil.
 	CheckDisk func() error
+	// CheckClock fails while the machine's clock is wrong; likewise.
+	CheckClock func() error
 	// IsRevoked tells client certificates that are no longer good though their dates are;
 	// nil: all are good.
 	IsRevoked func(*x509.Certificate) bool

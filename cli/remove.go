@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"fmt"
-
 	"github.com/spf13/cobra"
 
 	"skein.dev/skein/daemon"
@@ -27,7 +25,6 @@ func newRemove(c Config) *cobra.Command {
 			if err := daemon.Remove(ctx, cfg, args[0], force, c.stepPrinter()); err != nil {
 				return c.target.explainError(err)
 			}
-			c.stepPrinter()(fmt.Sprintf("%s is removed; should the machine come back, it finds that out and ends its pods. `skein token create` lets another take its place", args[0]))
 			return nil
 		},
 	}

@@ -161,13 +161,7 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 	var check identity.JoinCheck
 	asked := time.Now()
 	if err := j.postJoin(ctx, req, &check); err != nil {
-		if bad, ok := errors.AsType[x509.CertificateInvalidError](err); ok && bad.Reason == x509.Expired {
-			return hint.Add(fmt.Errorf("the clock of this machine says %s, and the mesh's certificate is not valid then", asked.Format(time.RFC1123)), "set it (`timedatectl set-ntp true`, `date`)")
-		}
-		if errors.Is(err, link.ErrPin) {
-			return hint.Add(err, "`skein token create` there prints one for that cluster")
-		}
-		return err
+		return explainJoinError(err)
 	}
 	if n := check.EnoughFullPeers; n > 0 {
 		j.sayLine(fmt.Sprintf("the mesh has %d full peers, and each slows down all writes: this machine joins as a worker. "+
@@ -188,6 +182,17 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 		j.sayLine(line)
 	}
 	return nil
+}
+
+// explainJoinError adds what to do if the peer that was asked is not trusted.
+func explainJoinError(err error) error {
+	if bad, ok := errors.AsType[x509.CertificateInvalidError](err); ok && bad.Reason == x509.Expired {
+		return hint.Add(fmt.Errorf("the clock of this machine says %s, and the mesh's certificate is not valid then", time.Now().Format(time.RFC1123)), "set it (`timedatectl set-ntp true`, `date`)")
+	}
+	if errors.Is(err, link.ErrPin) {
+		return hint.Add(err, "`skein token create` there prints one for that cluster")
+	}
+	return err
 }
 
 func (j *joiner) sayLine(line string) {

@@ -237,7 +237,7 @@ func (p *peer) makeAPI(context.Context) error {
 	}
 	p.ingressMetrics = ingress.NewMetrics()
 	p.api, err = apiserver.New(apiserver.Config{
-		Peer: p.record.Name, Store: p.store, CheckDisk: p.store.CheckDisk, Kinds: kinds.All(),
+		Peer: p.record.Name, Store: p.store, CheckDisk: p.store.CheckDisk, CheckClock: p.store.CheckClock, Kinds: kinds.All(),
 		Listener: p.port.API(),
 		TLS:      p.toClients(identity.UseAPIServer),
 		ClientCA: p.keyring.trusted[identity.Clients], IsRevoked: p.membership.isRevoked, UntilRevoked: p.membership.untilRevoked,

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/api/status"
+	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/kubelet/pressure"
 )
@@ -157,7 +157,7 @@ func judgeClock(asked, answered, theirs time.Time) error {
 	if apart < 0 {
 		way, apart = "behind", -apart
 	}
-	if theirs.IsZero() || apart <= status.MaxClockSkew {
+	if theirs.IsZero() || apart <= member.MaxClockSkew {
 		return nil
 	}
 	return hint.Add(

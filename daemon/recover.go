@@ -93,7 +93,7 @@ func (r *Recovery) String() string {
 		out += fmt.Sprintf(". Be sure that %s cannot work on together somewhere else: what they write there would be lost once they meet this mesh", strings.Join(slices.Concat(r.Lost, r.Witnesses), ", "))
 	}
 	if len(r.Witnesses) > 0 {
-		out += ". The witness must join anew"
+		out += ". If this peer was away before the other was lost, all writes since then are lost, whatever the witness has; that must join anew"
 	}
 	return out
 }

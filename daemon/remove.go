@@ -41,8 +41,7 @@ func Remove(ctx context.Context, cfg *rest.Config, name string, force bool, say 
 		return err
 	}
 	if i := slices.IndexFunc(m.Witnesses, func(p status.Peer) bool { return p.Name == name }); i >= 0 {
-		say("removing the witness " + name)
-		return removeWitness(ctx, cfg, m, m.Witnesses[i])
+		return removeWitness(ctx, cfg, m, m.Witnesses[i], say)
 	}
 	l, err := newLeaving([]*rest.Config{cfg}, name, false)
 	if err != nil {
@@ -68,7 +67,11 @@ func Remove(ctx context.Context, cfg *rest.Config, name string, force bool, say 
 	}
 	ctx, cancel := context.WithTimeout(ctx, removeWithin)
 	defer cancel()
-	return l.leave(ctx)
+	if err := l.leave(ctx); err != nil {
+		return err
+	}
+	say(name + " is removed; should the machine come back, it finds that out and ends its pods. `skein token create` lets another take its place")
+	return nil
 }
 
 func refuseLive(p status.Peer) error {

@@ -99,7 +99,7 @@ func (s *witnessState) joinMesh(ctx context.Context, c WitnessConfig) error {
 	}
 	req := identity.WitnessRequest{Name: s.Name, Fingerprint: fingerprint}
 	if err := link.Post(ctx, c.Address, token.CAHash, identity.WitnessJoinPath, token.String(), req, &s.Mesh); err != nil {
-		return fmt.Errorf("join %s: %w", c.Address, err)
+		return fmt.Errorf("join %s: %w", c.Address, explainJoinError(err))
 	}
 	s.Token, s.Address = token.ID, c.Address
 	return s.write(c.DataDir)

@@ -150,7 +150,7 @@ func (p *peer) dropWitness(ctx context.Context) error {
 }
 
 // removeWitness takes w, the witness of m, out of the mesh, and waits until it has no vote.
-func removeWitness(ctx context.Context, cfg *rest.Config, m *status.Mesh, w status.Peer) error {
+func removeWitness(ctx context.Context, cfg *rest.Config, m *status.Mesh, w status.Peer, say func(string)) error {
 	if loss := describeLoss(m, w.Name); loss != "" {
 		return hint.Add(errors.New(loss), "start what does not answer, or `skein remove` that first")
 	}
@@ -158,6 +158,7 @@ func removeWitness(ctx context.Context, cfg *rest.Config, m *status.Mesh, w stat
 	if err != nil {
 		return fmt.Errorf("make client: %w", err)
 	}
+	say("removing the witness " + w.Name)
 	if err := client.Discovery().RESTClient().Delete().AbsPath(identity.WitnessPath).Param("id", w.ServerID).Do(ctx).Error(); err != nil {
 		return fmt.Errorf("remove witness %s: %w", w.Name, err)
 	}
@@ -166,6 +167,7 @@ func removeWitness(ctx context.Context, cfg *rest.Config, m *status.Mesh, w stat
 	for {
 		now, err := meshStatus(ctx, client)
 		if err == nil && !slices.ContainsFunc(now.Witnesses, func(p status.Peer) bool { return p.ServerID == w.ServerID }) {
+			say(w.Name + " is removed; " + now.Outlook + ". `skein token create --witness` lets another take its place")
 			return nil
 		}
 		if err := sleep.For(ctx, helpPause); err != nil {

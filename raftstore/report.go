@@ -64,35 +64,56 @@ func (s *Store) sendReport(ctx context.Context, leader member.ServerID) {
 		Last: s.raft.LastIndex(), Applied: st.Index, Revision: st.Revision(), Hash: st.Hash,
 		Incarnation: st.Incarnation, Progress: progress, Frozen: st.Frozen != nil, Full: s.disk.lastError() != nil,
 		FeatureLevel: s.cfg.Limits.FeatureLevel,
-		SyncTime:     s.disk.syncTimes.median(),
+		SyncTime:     s.disk.syncTimes.median(), Clock: time.Now().Round(0),
 	}
 	if s.cfg.OnTrial != nil && s.cfg.OnTrial() {
 		rep.FeatureLevel = min(rep.FeatureLevel, max(st.Level, 1)) // every program knows the first
 	}
-	var err error
-	if leader == s.cfg.ServerID {
-		_, err = s.handleReport(ctx, leader, rep)
-	} else {
-		var b []byte
-		if b, err = json.Marshal(rep); err == nil {
-			ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.ReportInterval)
-			defer cancel()
-			if b, err = s.peerRPC.callPeer(ctx, leader, callReport, b); s.isWitness() {
-				s.keepEntriesFrom(b)
-			} else if len(b) > 0 {
-				s.abandonReplica(ctx)
-			}
-		}
-	}
-	if err != nil { // the next report says it instead
+	reply, err := s.deliverReport(ctx, leader, rep)
+	switch {
+	case err != nil: // the next report says it instead
 		for _, f := range progress {
 			s.roleProgress.recordProgress(f.Role, f.Epoch)
 		}
+	case s.isWitness():
+		s.keepEntriesFrom(reply)
+	case string(reply) == dataWrong:
+		s.abandonReplica(ctx)
+	default:
+		s.clockWrong.Store(string(reply) == clockWrong)
 	}
 }
 
-// handleReport is the leader's side of a report. The reply is empty, or says that
-// the peer's data are wrong.
+func (s *Store) deliverReport(ctx context.Context, leader member.ServerID, rep decide.Report) ([]byte, error) {
+	if leader == s.cfg.ServerID {
+		return s.handleReport(ctx, leader, rep)
+	}
+	b, err := json.Marshal(rep)
+	if err != nil {
+		return nil, fmt.Errorf("encode report: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.ReportInterval)
+	defer cancel()
+	return s.peerRPC.callPeer(ctx, leader, callReport, b)
+}
+
+// CheckClock fails while the store's leader says that this machine's clock is wrong. So long the peer
+// holds no role.
+func (s *Store) CheckClock() error {
+	if s.clockWrong.Load() {
+		return fmt.Errorf("this machine's clock is more than %v off those of most peers", member.MaxClockSkew)
+	}
+	return nil
+}
+
+// The replies to the report of a full peer; it is empty if all is well. A program that reports no
+// clock takes any reply for the first, and is never sent the second.
+const (
+	dataWrong  = "\x01"
+	clockWrong = "\x02"
+)
+
+// handleReport is the leader's side of a report.
 func (s *Store) handleReport(ctx context.Context, from member.ServerID, rep decide.Report) ([]byte, error) {
 	if s.term.Load() == nil {
 		return nil, errNotLeader
@@ -102,9 +123,20 @@ func (s *Store) handleReport(ctx context.Context, from member.ServerID, rep deci
 	}
 	s.reports.Add(from, rep, s.raft.CommitIndex(), time.Now(), 2*s.cfg.Timing.RoleTimeout)
 	s.reported.wakeAll()
+	switch {
+	case s.hasWrongData(ctx, from, rep):
+		return []byte(dataWrong), nil
+	case !rep.Clock.IsZero() && s.reports.IsClockWrong(from):
+		return []byte(clockWrong), nil
+	}
+	return nil, nil
+}
+
+// hasWrongData reports whether the peer is to give up its data. It may be the leader that has to.
+func (s *Store) hasWrongData(ctx context.Context, from member.ServerID, rep decide.Report) bool {
 	hash, ok := s.machine.HashAt(rep.Revision)
 	if !ok || rep.Incarnation != s.machine.State().Incarnation {
-		return nil, nil // there is nothing to compare with
+		return false // there is nothing to compare with
 	}
 	if s.reports.Compare(from, rep.Revision, hash == rep.Hash) {
 		s.log.ErrorContext(ctx, "a peer's data differ from the leader's",
@@ -115,10 +147,7 @@ func (s *Store) handleReport(ctx context.Context, from member.ServerID, rep deci
 	if leaderWrong {
 		s.abandonReplica(ctx)
 	}
-	if peerWrong {
-		return []byte{1}, nil
-	}
-	return nil, nil
+	return peerWrong
 }
 
 // abandonReplica ends this replica, whose data are wrong for whatever reason: Run

@@ -29,15 +29,16 @@ type Store struct {
 	log *slog.Logger
 
 	// The replica: raft writes to disk, and machine applies what is committed.
-	disk      *disk
-	machine   *fsm.Machine
-	raft      *raft.Raft
-	transport raft.Transport
-	applied   *appliedWaiters
-	watches   *watchHub
-	verified  atomic.Bool   // a linearizable read has succeeded since the start
-	diverged  atomic.Bool   // the data are not the mesh's
-	givenUp   chan struct{} // closed with it
+	disk       *disk
+	machine    *fsm.Machine
+	raft       *raft.Raft
+	transport  raft.Transport
+	applied    *appliedWaiters
+	watches    *watchHub
+	verified   atomic.Bool   // a linearizable read has succeeded since the start
+	diverged   atomic.Bool   // the data are not the mesh's
+	givenUp    chan struct{} // closed with it
+	clockWrong atomic.Bool   // as the leader last said
 
 	// The way of a write and of a linearizable read.
 	proposer  *proposer

@@ -76,6 +76,10 @@ func (e LogEnd) Compare(other LogEnd) int {
 	return cmp.Or(cmp.Compare(e.Term, other.Term), cmp.Compare(e.Index, other.Index))
 }
 
+// MaxClockSkew is the largest difference between the clocks of two peers. Beyond it a peer
+// refuses the tokens that others issue to pods, as not valid yet.
+const MaxClockSkew = time.Minute
+
 // StopGrace bounds the state Stopped. During it the peer's Node stays Ready and its
 // pods keep their traffic, though the daemon does not run.
 const StopGrace = 40 * time.Second

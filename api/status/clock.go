@@ -3,11 +3,9 @@ package status
 import (
 	"fmt"
 	"time"
-)
 
-// MaxClockSkew is the largest difference between the clocks of two peers. Beyond it a peer
-// refuses the tokens that others issue to pods, as not valid yet.
-const MaxClockSkew = time.Minute
+	"skein.dev/skein/api/member"
+)
 
 // findClockTrouble returns the trouble of a peer with whose clock no majority of those that
 // answer agrees. Of two that differ both have it: nobody can tell which is right.
@@ -20,7 +18,7 @@ func (m *Mesh) findClockTrouble(p *Peer) []Trouble {
 	for i := range m.Peers {
 		switch other := &m.Peers[i]; {
 		case other.Clock.IsZero():
-		case p.Clock.Sub(other.Clock).Abs() <= MaxClockSkew:
+		case p.Clock.Sub(other.Clock).Abs() <= member.MaxClockSkew:
 			lead++
 		default:
 			lead, differing = lead-1, other

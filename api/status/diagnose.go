@@ -47,7 +47,7 @@ func (p *Peer) diagnoseWitness() {
 	switch {
 	case !p.Answers:
 		p.Status = "NotReady"
-		p.Troubles = []Trouble{{Dead, "the witness does not answer", "`skein witness`" + p.onThisPeer() + " says why; if it is lost for good: `skein remove " + p.Name + "`"}}
+		p.Troubles = []Trouble{{Dead, "the witness does not answer", "start `skein witness`" + p.onThisPeer() + ", or read what it has printed; if it is lost for good: `skein remove " + p.Name + "`"}}
 	case len(p.Unreached) > 0:
 		names := strings.Join(p.Unreached, ", ")
 		p.Troubles = []Trouble{{Silent, "the witness does not reach " + names + ", and is of no use there", "wait, or open TCP 6443 on " + names + " for " + p.Name}}
@@ -278,8 +278,12 @@ func (m *Mesh) CheckQuorum() error {
 	}
 	o := m.findOutage()
 	var steps []string
+	how := "`skein start --detach`"
+	if slices.ContainsFunc(m.Witnesses, func(w Peer) bool { return slices.Contains(o.Unreachable, w.Name) }) {
+		how += ", or `skein witness`,"
+	}
 	if len(o.Unreachable) > 0 {
-		steps = append(steps, "start "+strings.Join(o.Unreachable, " or ")+" (`skein start --detach` there)")
+		steps = append(steps, "start "+strings.Join(o.Unreachable, " or ")+" ("+how+" there)")
 	}
 	if len(o.DiskFull) > 0 {
 		steps = append(steps, "make room on the disk of "+strings.Join(o.DiskFull, " or "))

@@ -27,6 +27,7 @@ type Report struct {
 	// FeatureLevel is the newest that its program understands; missing: an older program.
 	FeatureLevel uint32        `json:"featureLevel,omitempty"`
 	SyncTime     time.Duration `json:"syncTime,omitempty"` // that its disk takes for an entry, as a rule
+	Clock        time.Time     `json:"clock,omitzero"`     // on its machine; missing: an older program
 }
 
 // Reports collects the reports that a leader receives in its term. It is safe
@@ -185,6 +186,45 @@ func (r *Reports) Slow() map[member.ServerID]bool {
 	return out
 }
 
+// IsClockWrong reports whether most of the peers that report agree on a time, and this one does not.
+// It would start CronJobs, delete what has expired and sign certificates at the wrong time. Of two
+// peers neither is wrong: nobody can tell which.
+func (r *Reports) IsClockWrong(id member.ServerID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.isClockWrongLocked(id)
+}
+
+// clockWindow is how far apart the reports may have come whose clocks are compared.
+const clockWindow = 5 * time.Second
+
+func (r *Reports) isClockWrongLocked(id member.ServerID) bool {
+	if r.clockLeadLocked(r.latest[id]) >= 0 {
+		return false
+	}
+	for _, other := range r.latest {
+		if other.receivedAt.Sub(r.latest[id].receivedAt).Abs() <= clockWindow && r.clockLeadLocked(other) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// clockLeadLocked returns how many more clocks agree with that in own, itself included, than differ.
+func (r *Reports) clockLeadLocked(own peerReport) (lead int) {
+	for _, other := range r.latest {
+		later := other.receivedAt.Sub(own.receivedAt) // by the monotonic clock: the leader's own may have jumped
+		switch {
+		case own.Clock.IsZero() || other.Clock.IsZero() || later.Abs() > clockWindow:
+		case other.Clock.Add(-later).Sub(own.Clock).Abs() <= member.MaxClockSkew:
+			lead++
+		default:
+			lead--
+		}
+	}
+	return lead
+}
+
 // Compare records whether a peer's data were the leader's at a revision. It
 // reports whether this is the first time that they differ.
 func (r *Reports) Compare(from member.ServerID, rev store.Revision, same bool) (first bool) {
@@ -261,7 +301,7 @@ func (r *Reports) RolePeers(members []Member) []RolePeer {
 		}
 		one := r.latest[m.ServerID]
 		out = append(out, RolePeer{
-			Name: m.Name, Dead: m.Dead || m.Leaving || one.Report.Full, Declines: m.Declines,
+			Name: m.Name, Dead: m.Dead || m.Leaving || one.Report.Full || r.isClockWrongLocked(m.ServerID), Declines: m.Declines,
 			ReportsSince: one.since, LastReport: one.receivedAt,
 		})
 	}

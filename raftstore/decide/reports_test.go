@@ -107,3 +107,43 @@ func TestDivergenceEndsWithTheNextReportThatAgrees(t *testing.T) {
 		}
 	}
 }
+
+func TestAPeerWhoseClockMostOthersDenyHoldsNoRole(t *testing.T) {
+	const none = time.Duration(-1) // its program reports no clock
+	for _, c := range []struct {
+		rule  string
+		off   []time.Duration // of a, b, ...
+		wrong string
+	}{
+		{"a little is no matter", []time.Duration{0, 50 * time.Second, 20 * time.Second}, ""},
+		{"one is ahead", []time.Duration{0, time.Hour, 0}, "b"},
+		{"the leader is behind", []time.Duration{-time.Hour, 0, 0}, "a"},
+		{"two of five", []time.Duration{0, time.Hour, 0, time.Hour, 0}, "bd"},
+		{"of two nobody can tell", []time.Duration{0, time.Hour}, ""},
+		{"nor where all differ", []time.Duration{0, time.Hour, -time.Hour}, ""},
+		{"an older program has no say", []time.Duration{0, time.Hour, none}, ""},
+	} {
+		r, now := decide.NewReports(), time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+		var members []decide.Member
+		for i, off := range c.off {
+			id, rep := member.ServerID(rune('a'+i)), decide.Report{}
+			if now = now.Add(100 * time.Millisecond); off != none {
+				rep.Clock = now.Add(off)
+			}
+			r.Add(id, rep, 0, now, time.Second)
+			members = append(members, decide.Member{ServerID: id, Name: member.Name(id)})
+		}
+		got := ""
+		for _, p := range r.RolePeers(members) {
+			if p.Dead != r.IsClockWrong(member.ServerID(p.Name)) {
+				t.Errorf("%s: %s may hold a role: %t", c.rule, p.Name, !p.Dead)
+			}
+			if p.Dead {
+				got += string(p.Name)
+			}
+		}
+		if got != c.wrong {
+			t.Errorf("%s: wrong are %q, want %q", c.rule, got, c.wrong)
+		}
+	}
+}

@@ -25,11 +25,12 @@ type options struct {
 	skein, images, output string
 	only                  []string
 	idle, each            time.Duration
+	losses                int
 }
 
 // sectionNames returns the values of -only, in the order in which they run.
 func sectionNames() []string {
-	return []string{"size", "up", "ready", "pod", "create", "get", "list", "watch", "memory", "idle", "dns", "many"}
+	return []string{"size", "up", "ready", "pod", "create", "get", "list", "watch", "memory", "idle", "dns", "many", "losses"}
 }
 
 func main() {
@@ -75,6 +76,7 @@ func parseOptions(args []string) (options, error) {
 	only := fs.String("only", strings.Join(sectionNames(), ","), "sections to run, by commas")
 	fs.DurationVar(&o.idle, "idle", 10*time.Minute, "length of the idle window")
 	fs.DurationVar(&o.each, "each", 10*time.Second, "length of each load")
+	fs.IntVar(&o.losses, "losses", 10, "how often the leader loses its power")
 	if err := fs.Parse(args); err != nil {
 		return o, fmt.Errorf("parse flags: %w", err)
 	}
@@ -87,8 +89,8 @@ func parseOptions(args []string) (options, error) {
 	if o.output != "table" && o.output != "json" {
 		return o, fmt.Errorf("output %q: want table or json", o.output)
 	}
-	if o.idle <= 0 || o.each <= 0 {
-		return o, errors.New("-idle and -each must be positive")
+	if o.idle <= 0 || o.each <= 0 || o.losses <= 0 {
+		return o, errors.New("-idle, -each and -losses must be positive")
 	}
 	return o, nil
 }
@@ -121,6 +123,9 @@ func (b *bench) runSections(ctx context.Context) error {
 	}
 	if b.wantsAny("many") && ctx.Err() == nil {
 		errs = append(errs, b.withLab(ctx, 1, b.onMany))
+	}
+	if b.wantsAny("losses") && ctx.Err() == nil {
+		errs = append(errs, b.withLab(ctx, 3, b.reportLosses))
 	}
 	return errors.Join(errs...)
 }

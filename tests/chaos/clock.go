@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/status"
 )
@@ -42,17 +44,23 @@ func (m *mesh) stepClock(ctx context.Context, name string, off time.Duration) er
 	}
 	ctx, cancel := context.WithTimeout(ctx, recoveryTime)
 	defer cancel()
-	for !m.namesWrongClock(ctx, name) {
+	for !m.hasSteppedAside(ctx, name) {
 		if sleep.For(ctx, 300*time.Millisecond) != nil {
-			return fmt.Errorf("the status does not say that the clock of %s is off by %v", name, off)
+			return fmt.Errorf("the clock of %s is off by %v, and it has not stepped aside", name, off)
 		}
 	}
 	return nil
 }
 
-func (m *mesh) namesWrongClock(ctx context.Context, name string) bool {
+// hasSteppedAside reports whether the status names the peer's clock, it holds no role, and it is not
+// ready. With a clock that is behind it refuses our certificate, which is as good.
+func (m *mesh) hasSteppedAside(ctx context.Context, name string) bool {
+	_, unready := m.clientOf(slices.Index(m.names, name)).Discovery().RESTClient().Get().AbsPath("/readyz/clock").DoRaw(ctx)
 	s, err := m.fetchStatus(ctx)
-	return err == nil && slices.ContainsFunc(s.Peers, func(p status.Peer) bool {
+	if err != nil || unready == nil || apierrors.IsNotFound(unready) || s.Leaders.Scheduler == name || s.Leaders.Controllers == name {
+		return false
+	}
+	return slices.ContainsFunc(s.Peers, func(p status.Peer) bool {
 		return p.Name == name && slices.ContainsFunc(p.Troubles, func(t status.Trouble) bool { return t.Reason == status.ClockWrong })
 	})
 }

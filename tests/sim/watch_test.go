@@ -136,6 +136,11 @@ func (w *watcher) catchUp(ctx context.Context, s *raftstore.Store) {
 		}
 		w.watchFor(ctx, s, time.Second, false)
 	}
+	if w.rev > v.Revision() && s.Wait(ctx, w.rev) == nil { // the leader has written once more, by itself
+		if then, err := s.At(w.rev); err == nil {
+			v = then
+		}
+	}
 	if w.rev == v.Revision() && maps.Equal(w.mods, modsOf(v, w.prefix)) {
 		return
 	}
