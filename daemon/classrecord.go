@@ -88,7 +88,7 @@ func (t *joinTokens) voidAdmissions(ctx context.Context, fingerprint string) err
 		if err := json.Unmarshal(e.Value, &r); err != nil {
 			return fmt.Errorf("decode %s: %w", e.Key, err)
 		}
-		i := slices.IndexFunc(r.Joined, func(j identity.Joiner) bool { return j.Fingerprint == fingerprint && !j.Worker })
+		i := slices.IndexFunc(r.Joined, func(j identity.Joiner) bool { return j.Fingerprint == fingerprint })
 		if i < 0 || r.Worker {
 			continue
 		}

@@ -171,6 +171,9 @@ const witnessRedial = 2 * time.Second
 // keepTunnel connects to p again and again until ctx ends. Its only error is errWitnessRemoved.
 func (w *witness) keepTunnel(ctx context.Context, p identity.PeerAddress) error {
 	addresses := slices.Compact([]string{p.Address, w.given})
+	if slices.ContainsFunc(w.listPeers(), func(other identity.PeerAddress) bool { return other.Address == w.given }) {
+		addresses = addresses[:1] // if that peer is dead, to ask there would only hold this one up
+	}
 	for wait, warned := time.Duration(0), false; sleep.For(ctx, wait) == nil; wait = min(max(2*wait, firstReconnect/4), witnessRedial) {
 		c, err := w.connectTo(ctx, p.Fingerprint, addresses[0])
 		switch {

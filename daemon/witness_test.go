@@ -14,6 +14,9 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/clientcmd"
 
 	"skein.dev/skein/api/member"
@@ -101,8 +104,10 @@ func (p *apiPeer) waitTolerates() {
 
 func (p *apiPeer) noteWithQuorum(name string) {
 	p.Helper()
-	p.eventually("a quorum", func() bool { return p.status().Quorum })
-	p.note(name)
+	p.eventually("the write of "+name, func() bool {
+		_, err := p.client.CoreV1().ConfigMaps("default").Create(p.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
+		return err == nil || apierrors.IsAlreadyExists(err)
+	})
 }
 
 func (p *apiPeer) remove(name string) error {
@@ -115,15 +120,17 @@ func (p *apiPeer) remove(name string) error {
 
 func TestAWitnessCarriesWritesThatItCannotReadFromOnePeerToTheOther(t *testing.T) {
 	first, second, c, w := twoWithWitness(t)
-	if m := first.status(); !m.Healthy || len(m.Peers) != 2 || m.Witnesses[0].Name != "pi" || m.Witnesses[0].Status != "Ready" {
-		t.Errorf("status %+v", m)
-	}
+	first.eventually("a healthy mesh of two peers and pi", func() bool {
+		m := first.status()
+		return m.Healthy && len(m.Peers) == 2 && m.Witnesses[0].Name == "pi" && m.Witnesses[0].Status == "Ready"
+	})
 	const secret = "nobody-else-may-know"
 	second.stop()
 	first.noteWithQuorum(secret)
-	if err := first.remove("pi"); err == nil || !strings.Contains(err.Error(), "is needed") {
-		t.Errorf("removal of a witness that is needed: %v", err)
-	}
+	first.eventually("the refusal to remove a witness that is needed", func() bool {
+		err := first.remove("pi")
+		return err != nil && strings.Contains(err.Error(), "is needed")
+	})
 	if err := w.stop(); err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +167,7 @@ func TestAWitnessEndsWhenItsMeshWasRecovered(t *testing.T) {
 	if err := w.stop(); err != nil {
 		t.Fatal(err)
 	}
-	second.eventually("the witness is missed", func() bool { m := second.status(); return !m.Healthy && m.Tolerates == 0 })
+	second.eventually("the witness is missed", func() bool { m := second.status(); return len(m.Witnesses) == 1 && !m.Healthy && m.Tolerates == 0 })
 	first.stop()
 	second.stop()
 	if err := daemon.RequestRecovery(second.config); err != nil {
@@ -196,9 +203,7 @@ func TestAWitnessOutlivesARotationOfTheKeysButNotATheft(t *testing.T) {
 	second.serve()
 	first.waitTolerates()
 
-	if _, err := first.rotate("POST", true); err != nil {
-		t.Fatal(err)
-	}
+	first.eventually("all answer, as they must after a theft", func() bool { _, err := first.rotate("POST", true); return err == nil })
 	first.followRotation(identity.StepDone)
 	first.login()
 	first.eventually("no witness", func() bool { m := first.status(); return m.Quorum && len(m.Witnesses) == 0 })

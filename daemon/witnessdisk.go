@@ -121,5 +121,5 @@ func (s *witnessState) resume(c WitnessConfig) error {
 		}
 	}
 	s.Address = c.Address
-	return s.write(c.DataDir)
+	return s.write(c.DataDir) // which writes nothing if that is as it was
 }

@@ -151,8 +151,10 @@ func (p *peer) dropWitness(ctx context.Context) error {
 
 // removeWitness takes w, the witness of m, out of the mesh, and waits until it has no vote.
 func removeWitness(ctx context.Context, cfg *rest.Config, m *status.Mesh, w status.Peer, say func(string)) error {
-	if loss := describeLoss(m, w.Name); loss != "" {
-		return hint.Add(errors.New(loss), "start what does not answer, or `skein remove` that first")
+	voters := slices.DeleteFunc(slices.Clone(m.Peers), func(p status.Peer) bool { return !p.Votes() })
+	if silent := slices.DeleteFunc(slices.Clone(voters), func(p status.Peer) bool { return p.Answers }); 2*len(silent) >= len(voters) && w.Votes() {
+		return hint.Add(fmt.Errorf("%s is needed: %d of the %d other voters do not answer", w.Name, len(silent), len(voters)),
+			"start what does not answer, or `skein remove` that first")
 	}
 	client, err := kubernetes.NewForConfig(cfg)
 	if err != nil {

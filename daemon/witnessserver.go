@@ -192,12 +192,19 @@ func (s *witnessServer) notePresence(id member.ServerID) presenceSince {
 // publishWitnesses has the witnesses among the store's members until ctx ends. changed tells of
 // changes of the record.
 func (s *witnessServer) publishWitnesses(ctx context.Context, changed <-chan struct{}) {
+	var had time.Time // a witness: one that was just removed may yet become a server
 	for {
 		leader, all := s.store.LeaderChanged(), s.listWitnesses()
 		var again <-chan time.Time
+		if len(all) > 0 {
+			had = time.Now()
+		}
+		if time.Since(had) < time.Minute {
+			again = time.After(witnessCheck)
+		}
 		for i := range all {
 			p := s.notePresence(all[i].ServerID)
-			all[i].Dead, again = !p.connected && time.Since(p.since) >= witnessAbsence, time.After(witnessCheck)
+			all[i].Dead = !p.connected && time.Since(p.since) >= witnessAbsence
 		}
 		s.membership.setWitnesses(all)
 		select {

@@ -58,9 +58,13 @@ type Joiner struct {
 	Fingerprint string    `json:"fingerprint"`
 	From        string    `json:"from,omitempty"` // where it asked from
 	At          time.Time `json:"at"`
-	// Worker says that it came as a worker. Only as that it may try again.
-	Worker bool `json:"worker,omitempty"`
+	// Worker says that it asks to be a worker.
+	Worker bool `json:"-"`
 }
+
+// workerMark goes before the fingerprint of a worker in the record of a token for full peers: it
+// may try again only as a worker, also with a program that knows no such use.
+const workerMark = "worker:"
 
 // Record returns the stored form of t, good for ttl and so many uses.
 func (t Token) Record(uses int, ttl time.Duration, now time.Time) TokenRecord {
@@ -99,6 +103,9 @@ func (r TokenRecord) Admit(by Joiner) (TokenRecord, error) {
 	if len(r.Joined) >= r.Uses {
 		return r, fmt.Errorf("%w: %s", ErrTokenUsed, r.describeUses())
 	}
+	if by.Worker && !r.Worker {
+		by.Fingerprint = workerMark + by.Fingerprint
+	}
 	r.Joined = append(slices.Clone(r.Joined), by)
 	return r, nil
 }
@@ -106,7 +113,7 @@ func (r TokenRecord) Admit(by Joiner) (TokenRecord, error) {
 // HasAdmitted reports whether the machine by has spent one of the uses.
 func (r TokenRecord) HasAdmitted(by Joiner) bool {
 	return by.Fingerprint != "" && slices.ContainsFunc(r.Joined, func(j Joiner) bool {
-		return j.Fingerprint == by.Fingerprint && (by.Worker || !j.Worker)
+		return j.Fingerprint == by.Fingerprint || by.Worker && j.Fingerprint == workerMark+by.Fingerprint
 	})
 }
 

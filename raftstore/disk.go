@@ -348,8 +348,8 @@ func (d *disk) replayLog(m stateMachine, all bool) error {
 			return fmt.Errorf("read log entry %d: %w", i, markDataLost(err))
 		}
 		if l.Type == raft.LogCommand && (all || i <= commit) {
-			if err := m.Apply(i, l.Data).Err; errors.Is(err, fsm.ErrMalformed) { // bbolt has no checksums
-				return fmt.Errorf("read log entry %d: %w", i, errors.Join(ErrLost, err))
+			if err := m.Apply(i, l.Data).Err; errors.Is(err, fsm.ErrMalformed) && i <= commit { // bbolt has no checksums
+				return fmt.Errorf("read log entry %d: %w", i, errors.Join(ErrDamaged, err))
 			}
 		}
 		if i > newest {
@@ -358,6 +358,21 @@ func (d *disk) replayLog(m stateMachine, all bool) error {
 	}
 	d.bytesSinceSnapshot.Store(int64(size))
 	return nil
+}
+
+// voidDamagedEntries makes an empty entry of each that the machine cannot read.
+func voidDamagedEntries(logs raft.LogStore) error {
+	first, err1 := logs.FirstIndex()
+	last, err2 := logs.LastIndex()
+	err := errors.Join(err1, err2)
+	for i := max(first, 1); i <= last && err == nil; i++ {
+		var l raft.Log
+		if logs.GetLog(i, &l) == nil && l.Type == raft.LogCommand && fsm.IsMalformed(l.Data) {
+			l.Type, l.Data = raft.LogNoop, nil
+			err = logs.StoreLog(&l)
+		}
+	}
+	return err
 }
 
 // restoreNewestSnapshot brings m to the newest snapshot that can be read. It

@@ -290,6 +290,7 @@ func TestAnOlderEntryThatIsDamagedIsNotSkipped(t *testing.T) {
 	dir := t.TempDir()
 	s, stop := onFiles(t, dir)
 	put(t, s, "/k", "as it was written")
+	put(t, s, "/later", "v")
 	stop()
 	path := filepath.Join(dir, "raft.db")
 	image, err := os.ReadFile(path)
@@ -300,7 +301,13 @@ func TestAnOlderEntryThatIsDamagedIsNotSkipped(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, err = raftstore.Open(raftstore.Config{Dir: dir, Name: "p"})
-	if !errors.Is(err, raftstore.ErrLost) {
-		t.Errorf("open: %v, and the key is %v", errors.Join(err, s.Close()), s.Local().Get("/k"))
+	if !errors.Is(err, raftstore.ErrDamaged) {
+		t.Fatalf("open: %v, and the key is %v", errors.Join(err, s.Close()), s.Local().Get("/k"))
+	}
+	if err := raftstore.Salvage(dir); err != nil { // the operator accepts the loss
+		t.Fatal(err)
+	}
+	if s, _ = onFiles(t, dir); s.Local().Get("/k") != nil || s.Local().Get("/later") == nil {
+		t.Errorf("afterwards: %v, %v", s.Local().Get("/k"), s.Local().Get("/later"))
 	}
 }

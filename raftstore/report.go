@@ -64,7 +64,7 @@ func (s *Store) sendReport(ctx context.Context, leader member.ServerID) {
 		Last: s.raft.LastIndex(), Applied: st.Index, Revision: st.Revision(), Hash: st.Hash,
 		Incarnation: st.Incarnation, Progress: progress, Frozen: st.Frozen != nil, Full: s.disk.lastError() != nil,
 		FeatureLevel: s.cfg.Limits.FeatureLevel,
-		SyncTime:     s.disk.syncTimes.median(), Clock: time.Now().Round(0),
+		SyncTime:     s.disk.syncTimes.median(), Clock: time.Now().Round(0), ClockWrong: s.clockWrong.Load(),
 	}
 	if s.cfg.OnTrial != nil && s.cfg.OnTrial() {
 		rep.FeatureLevel = min(rep.FeatureLevel, max(st.Level, 1)) // every program knows the first
@@ -98,7 +98,7 @@ func (s *Store) deliverReport(ctx context.Context, leader member.ServerID, rep d
 }
 
 // CheckClock fails while the store's leader says that this machine's clock is wrong. So long the peer
-// holds no role.
+// holds no role that another can take.
 func (s *Store) CheckClock() error {
 	if s.clockWrong.Load() {
 		return fmt.Errorf("this machine's clock is more than %v off those of most peers", member.MaxClockSkew)
@@ -126,7 +126,7 @@ func (s *Store) handleReport(ctx context.Context, from member.ServerID, rep deci
 	switch {
 	case s.hasWrongData(ctx, from, rep):
 		return []byte(dataWrong), nil
-	case !rep.Clock.IsZero() && s.reports.IsClockWrong(from):
+	case s.reports.IsClockWrong(from, decide.CountFull(s.members.listMembers())):
 		return []byte(clockWrong), nil
 	}
 	return nil, nil

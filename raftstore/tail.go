@@ -94,7 +94,7 @@ func (f dataSyncFile) Sync() error {
 	}
 }
 
-// ErrDamaged is an ErrLost that concerns only the newest entries; [Salvage] lets the
+// ErrDamaged is an ErrLost that concerns only entries since the last snapshot; [Salvage] lets the
 // server go on without them.
 var ErrDamaged = fmt.Errorf("the newest part of the log is damaged: %w", ErrLost)
 
@@ -136,8 +136,8 @@ func makeTail(path string) error {
 	return atomicfile.WriteSynced(path, EmptyTail(tailHalf), 0o600)
 }
 
-// Salvage ends the log of the server in dir at the first damaged entry:
-// acknowledged writes are lost. Only the cluster's only server may go on so; any
+// Salvage ends the log of the server in dir at the first damaged entry of its tail, and voids
+// older ones that are damaged: acknowledged writes are lost. Only the cluster's only server may go on so; any
 // other is replaced by a new one ([Create]).
 func Salvage(dir string) error {
 	db, err := openLog(dir)
@@ -157,7 +157,7 @@ func Salvage(dir string) error {
 		err = db.StoreLogs(logs)
 	}
 	if err == nil {
-		err = makeTail(path)
+		err = errors.Join(voidDamagedEntries(db), makeTail(path))
 	}
 	if err = errors.Join(err, db.Close()); err != nil {
 		return fmt.Errorf("salvage %s: %w", path, err)

@@ -84,7 +84,7 @@ func (f witnessFilter) openEntries(m *raft.AppendEntriesRequest) error {
 			}
 		}
 		var own raft.Log
-		if l.Index <= f.log.commitIndex() && f.log.GetLog(l.Index, &own) == nil && own.Term != l.Term {
+		if l.Index <= f.log.commitIndex() && (f.log.GetLog(l.Index, &own) != nil || own.Term != l.Term) {
 			return fmt.Errorf("a witness would replace entry %d, which is committed", l.Index)
 		}
 		index, term = l.Index, l.Term

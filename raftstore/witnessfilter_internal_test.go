@@ -8,13 +8,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fiveEntries is a log of five entries of term 2, of which four are committed.
+// fiveEntries is a log of five entries of term 2, of which four are committed; the first is behind a snapshot.
 type fiveEntries struct{}
 
 func (fiveEntries) commitIndex() uint64 { return 4 }
 func (fiveEntries) currentTerm() uint64 { return 2 }
 func (fiveEntries) GetLog(index uint64, l *raft.Log) error {
-	if index > 5 {
+	if index < 2 || index > 5 {
 		return raft.ErrLogNotFound
 	}
 	*l = raft.Log{Index: index, Term: 2}
@@ -70,6 +70,7 @@ func TestAWitnessCanOnlyPassOnWhatItWasGiven(t *testing.T) {
 		{"nothing in the place of a write", after(5, empty(6, 2), sealed(1, 7, raft.LogCommand, nil)), false},
 		{"a write behind its own term", after(5, empty(6, 3), sealed(1, 7, raft.LogCommand, nil)), false},
 		{"its term in the place of what is committed", after(3, empty(4, 3)), false},
+		{"its term in the place of a snapshot", after(0, empty(1, 3)), false},
 		{"a gap", after(5, empty(1005, 3)), false},
 		{"the end of the indexes", after(math.MaxUint64, empty(0, 3)), false},
 		{"no entry", after(5, nil), false},

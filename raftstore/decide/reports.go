@@ -26,8 +26,9 @@ type Report struct {
 	Full        bool           `json:"full,omitempty"`     // its disk takes no entry
 	// FeatureLevel is the newest that its program understands; missing: an older program.
 	FeatureLevel uint32        `json:"featureLevel,omitempty"`
-	SyncTime     time.Duration `json:"syncTime,omitempty"` // that its disk takes for an entry, as a rule
-	Clock        time.Time     `json:"clock,omitzero"`     // on its machine; missing: an older program
+	SyncTime     time.Duration `json:"syncTime,omitempty"`   // that its disk takes for an entry, as a rule
+	Clock        time.Time     `json:"clock,omitzero"`       // on its machine; missing: an older program
+	ClockWrong   bool          `json:"clockWrong,omitempty"` // as a leader has told it last
 }
 
 // Reports collects the reports that a leader receives in its term. It is safe
@@ -186,43 +187,59 @@ func (r *Reports) Slow() map[member.ServerID]bool {
 	return out
 }
 
-// IsClockWrong reports whether most of the peers that report agree on a time, and this one does not.
-// It would start CronJobs, delete what has expired and sign certificates at the wrong time. Of two
-// peers neither is wrong: nobody can tell which.
-func (r *Reports) IsClockWrong(id member.ServerID) bool {
+// IsClockWrong reports whether more than half of so many full peers agree on a time, and this one
+// does not: it would start CronJobs, delete what has expired and sign certificates at the wrong time.
+// That holds until it is of such a majority itself, whoever goes away or leads meanwhile. Of two peers
+// neither becomes wrong: nobody can tell which.
+func (r *Reports) IsClockWrong(id member.ServerID, peers int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.isClockWrongLocked(id)
+	return r.isClockWrongLocked(id, peers)
 }
 
 // clockWindow is how far apart the reports may have come whose clocks are compared.
 const clockWindow = 5 * time.Second
 
-func (r *Reports) isClockWrongLocked(id member.ServerID) bool {
-	if r.clockLeadLocked(r.latest[id]) >= 0 {
+func (r *Reports) isClockWrongLocked(id member.ServerID, peers int) bool {
+	own := r.latest[id]
+	if own.Clock.IsZero() || r.countAgreeingLocked(own) > peers/2 {
 		return false
 	}
 	for _, other := range r.latest {
-		if other.receivedAt.Sub(r.latest[id].receivedAt).Abs() <= clockWindow && r.clockLeadLocked(other) > 0 {
+		if own.isComparable(other) && !own.agreesWith(other) && r.countAgreeingLocked(other) > peers/2 {
 			return true
 		}
 	}
-	return false
+	return own.ClockWrong
 }
 
-// clockLeadLocked returns how many more clocks agree with that in own, itself included, than differ.
-func (r *Reports) clockLeadLocked(own peerReport) (lead int) {
+// countAgreeingLocked returns how many clocks agree with that in own, itself included.
+func (r *Reports) countAgreeingLocked(own peerReport) (n int) {
 	for _, other := range r.latest {
-		later := other.receivedAt.Sub(own.receivedAt) // by the monotonic clock: the leader's own may have jumped
-		switch {
-		case own.Clock.IsZero() || other.Clock.IsZero() || later.Abs() > clockWindow:
-		case other.Clock.Add(-later).Sub(own.Clock).Abs() <= member.MaxClockSkew:
-			lead++
-		default:
-			lead--
+		if own.isComparable(other) && own.agreesWith(other) {
+			n++
 		}
 	}
-	return lead
+	return n
+}
+
+func (p peerReport) isComparable(other peerReport) bool {
+	return !other.Clock.IsZero() && other.receivedAt.Sub(p.receivedAt).Abs() <= clockWindow
+}
+
+func (p peerReport) agreesWith(other peerReport) bool {
+	later := other.receivedAt.Sub(p.receivedAt) // by the monotonic clock: the leader's own may have jumped
+	return other.Clock.Add(-later).Sub(p.Clock).Abs() <= member.MaxClockSkew
+}
+
+// CountFull returns how many of members are full peers that stay.
+func CountFull(members []Member) (n int) {
+	for _, m := range members {
+		if !m.Leaving && !m.ServerID.IsWitness() {
+			n++
+		}
+	}
+	return n
 }
 
 // Compare records whether a peer's data were the leader's at a revision. It
@@ -295,13 +312,14 @@ func (r *Reports) RolePeers(members []Member) []RolePeer {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []RolePeer
+	full := CountFull(members)
 	for _, m := range members {
 		if m.Name == "" || m.ServerID.IsWitness() {
 			continue
 		}
 		one := r.latest[m.ServerID]
 		out = append(out, RolePeer{
-			Name: m.Name, Dead: m.Dead || m.Leaving || one.Report.Full || r.isClockWrongLocked(m.ServerID), Declines: m.Declines,
+			Name: m.Name, Dead: m.Dead || m.Leaving || one.Report.Full || r.isClockWrongLocked(m.ServerID, full), Declines: m.Declines,
 			ReportsSince: one.since, LastReport: one.receivedAt,
 		})
 	}

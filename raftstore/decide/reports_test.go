@@ -114,19 +114,23 @@ func TestAPeerWhoseClockMostOthersDenyHoldsNoRole(t *testing.T) {
 		rule  string
 		off   []time.Duration // of a, b, ...
 		wrong string
+		was   string // wrong before
 	}{
-		{"a little is no matter", []time.Duration{0, 50 * time.Second, 20 * time.Second}, ""},
-		{"one is ahead", []time.Duration{0, time.Hour, 0}, "b"},
-		{"the leader is behind", []time.Duration{-time.Hour, 0, 0}, "a"},
-		{"two of five", []time.Duration{0, time.Hour, 0, time.Hour, 0}, "bd"},
-		{"of two nobody can tell", []time.Duration{0, time.Hour}, ""},
-		{"nor where all differ", []time.Duration{0, time.Hour, -time.Hour}, ""},
-		{"an older program has no say", []time.Duration{0, time.Hour, none}, ""},
+		{"a little is no matter", []time.Duration{0, 50 * time.Second, 20 * time.Second}, "", ""},
+		{"one is ahead", []time.Duration{0, time.Hour, 0}, "b", ""},
+		{"the leader is behind", []time.Duration{-time.Hour, 0, 0}, "a", ""},
+		{"two of five", []time.Duration{0, time.Hour, 0, time.Hour, 0}, "bd", ""},
+		{"of two nobody can tell", []time.Duration{0, time.Hour}, "", ""},
+		{"nor where all differ", []time.Duration{0, time.Hour, -time.Hour}, "", ""},
+		{"nor a new leader that has heard three of five", []time.Duration{0, time.Hour, time.Hour, none, none}, "", ""},
+		{"it stays wrong while a good one is away", []time.Duration{0, time.Hour, none}, "b", "b"},
+		{"until it is put right", []time.Duration{0, 0, none}, "", "b"},
+		{"an older program has no say", []time.Duration{0, time.Hour, none}, "", ""},
 	} {
 		r, now := decide.NewReports(), time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 		var members []decide.Member
 		for i, off := range c.off {
-			id, rep := member.ServerID(rune('a'+i)), decide.Report{}
+			id, rep := member.ServerID(rune('a'+i)), decide.Report{ClockWrong: strings.ContainsRune(c.was, rune('a'+i))}
 			if now = now.Add(100 * time.Millisecond); off != none {
 				rep.Clock = now.Add(off)
 			}
@@ -135,7 +139,7 @@ func TestAPeerWhoseClockMostOthersDenyHoldsNoRole(t *testing.T) {
 		}
 		got := ""
 		for _, p := range r.RolePeers(members) {
-			if p.Dead != r.IsClockWrong(member.ServerID(p.Name)) {
+			if p.Dead != r.IsClockWrong(member.ServerID(p.Name), len(members)) {
 				t.Errorf("%s: %s may hold a role: %t", c.rule, p.Name, !p.Dead)
 			}
 			if p.Dead {

@@ -183,6 +183,12 @@ type envelope struct {
 	items []Item
 }
 
+// IsMalformed reports whether [Machine.Apply] would skip an entry with ErrMalformed.
+func IsMalformed(entry []byte) bool {
+	_, err := decodeEnvelope(entry, MaxLevel)
+	return errors.Is(err, ErrMalformed)
+}
+
 // decodeEnvelope splits an entry, of which it understands what is at most of feature level
 // newest. The items share data's bytes.
 func decodeEnvelope(data []byte, newest uint32) (envelope, error) {

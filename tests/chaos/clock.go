@@ -46,7 +46,7 @@ func (m *mesh) stepClock(ctx context.Context, name string, off time.Duration) er
 	defer cancel()
 	for !m.hasSteppedAside(ctx, name) {
 		if sleep.For(ctx, 300*time.Millisecond) != nil {
-			return fmt.Errorf("the clock of %s is off by %v, and it has not stepped aside", name, off)
+			return errors.Join(fmt.Errorf("the clock of %s is off by %v, and it has not stepped aside", name, off), failures)
 		}
 	}
 	return nil
