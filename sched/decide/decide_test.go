@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"pgregory.net/rapid"
@@ -161,6 +162,31 @@ func TestPodsOfOneServiceAreSpreadWhateverElseTheirLabelsSay(t *testing.T) {
 	c.RemovePod("p0")
 	if got := c.GroupsMatching("default", selector); len(got) != 3 {
 		t.Errorf("after one has gone there are the groups %q", got)
+	}
+}
+
+func TestWhatAPodPrefersCountsMoreThanSpreadingThatItDidNotAskFor(t *testing.T) {
+	for rule, affinity := range map[string]*corev1.Affinity{
+		"a node": {NodeAffinity: &corev1.NodeAffinity{PreferredDuringSchedulingIgnoredDuringExecution: []corev1.PreferredSchedulingTerm{{
+			Weight: 1, Preference: corev1.NodeSelectorTerm{MatchFields: []corev1.NodeSelectorRequirement{{Key: "metadata.name", Operator: "In", Values: []string{"n0"}}}},
+		}}}},
+		"its like": {PodAffinity: &corev1.PodAffinity{PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{{
+			Weight: 1, PodAffinityTerm: corev1.PodAffinityTerm{TopologyKey: corev1.LabelHostname, LabelSelector: &metav1.LabelSelector{}},
+		}}}},
+	} {
+		c, used := decide.NewCluster(), map[string]bool{}
+		for i := range 3 {
+			c.SetNode(node(fmt.Sprintf("n%d", i), "z", "8"))
+		}
+		for i := range 3 {
+			p := decide.NewPodInfo(with(pod(fmt.Sprintf("p%d", i), "a", "100m"), func(p *corev1.Pod) { p.Spec.Affinity = affinity }))
+			d := decide.Pod(c.Snapshot(), p, uint64(i))
+			c.SetPod(d.Node, p)
+			used[d.Node] = true
+		}
+		if len(used) != 1 {
+			t.Errorf("replicas that prefer %s are on %v", rule, used)
+		}
 	}
 }
 

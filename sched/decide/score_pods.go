@@ -9,7 +9,8 @@ import (
 
 // scoreGroupSpread prefers zones, and within them nodes, with few replicas of
 // the pod's groups, so that the loss of a machine takes few of them. Pods with
-// topology spread constraints are spread by these alone.
+// topology spread constraints are spread by these alone. Against a pod's own
+// preferences it counts half, about as upstream's default constraints do.
 func scoreGroupSpread(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool {
 	groups := p.spreadGroups()
 	if len(groups) == 0 || len(p.Object.Spec.TopologySpreadConstraints) > 0 {
@@ -30,13 +31,17 @@ func scoreGroupSpread(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool 
 		out[i] = int64(n.countGroupPods(groups))
 		most, mostZone = max(most, int(out[i])), max(mostZone, perZone[n.Zone])
 	}
+	top := int64(maxScore)
+	if p.preferredNodes != nil || len(p.preferredTerms) > 0 {
+		top /= 2
+	}
 	for i, n := range nodes {
-		byNode := maxScore * (int64(most) - out[i]) / int64(max(most, 1))
+		byNode := top * (int64(most) - out[i]) / int64(max(most, 1))
 		if s.zoneCount < 2 {
 			out[i] = byNode
 			continue
 		}
-		byZone := maxScore * int64(mostZone-perZone[n.Zone]) / int64(max(mostZone, 1))
+		byZone := top * int64(mostZone-perZone[n.Zone]) / int64(max(mostZone, 1))
 		out[i] = (byNode + 2*byZone) / 3
 	}
 	return true

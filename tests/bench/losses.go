@@ -63,7 +63,7 @@ func (b *bench) reportLosses(ctx context.Context, l *lab) error {
 		if err != nil {
 			return fmt.Errorf("loss %d: %w", round+1, err)
 		}
-		fmt.Fprintf(os.Stderr, "loss %d of %d: %+v\n", round+1, b.losses, one)
+		fmt.Fprintf(os.Stderr, "loss %d of %d: write %v, dead %v, endpoint %v, pod %v\n", round+1, b.losses, one.write, one.dead, one.endpoint, one.moved)
 		all = append(all, one)
 	}
 	for _, f := range []struct {
@@ -154,6 +154,10 @@ func (l *lab) prepareLoss(ctx context.Context, round int) (victim, endpoint stri
 		if _, err := l.runKubectl(ctx, victim, args...); err != nil {
 			return "", "", err
 		}
+	}
+	nodes, err := l.runKubectl(ctx, victim, "get", "pods", "-l", "app=mover", "-o", "jsonpath={.items[?(@.metadata.annotations.round==\""+strconv.Itoa(round)+"\")].spec.nodeName}")
+	if err != nil || string(nodes) != victim {
+		return "", "", errors.Join(fmt.Errorf("the pod that is to move is on %q, not on %s", nodes, victim), err)
 	}
 	err = retryUntilDone(ctx, func() error {
 		raw, err := l.runKubectl(ctx, victim, "get", "pods", "-l", "app=everywhere", "--field-selector", "spec.nodeName="+victim, "-o", "jsonpath={.items[0].status.podIP}")
