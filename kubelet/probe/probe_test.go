@@ -73,7 +73,8 @@ func watch(t *testing.T, c *corev1.Container, f func(*patient, *probe.Set)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &patient{well: map[string]bool{}, asked: map[string]int{}}
 		s := probe.New(probe.Config{Exec: p, Changed: func() {}, Failed: func(*corev1.Container, string) {}})
-		s.Sync(t.Context(), []probe.Target{{ID: "c", Container: c, Started: time.Now()}})
+		// The first probe comes when f lets time pass, and not while it still sets the scene.
+		s.Sync(t.Context(), []probe.Target{{ID: "c", Container: c, Started: time.Now().Add(time.Nanosecond)}})
 		f(p, s)
 		s.Stop()
 	})

@@ -12,6 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
 	"skein.dev/skein/apiserver/servertest"
@@ -155,12 +156,9 @@ func endClaim(t *testing.T, admin kubernetes.Interface, volume string) {
 	pv.Status.Phase = corev1.VolumeReleased
 	_, err = admin.CoreV1().PersistentVolumes().UpdateStatus(t.Context(), pv, metav1.UpdateOptions{})
 	check(t, err)
-	pv, err = admin.CoreV1().PersistentVolumes().Get(t.Context(), volume, metav1.GetOptions{})
-	if err == nil && len(pv.Finalizers) > 0 { // the controller's protection goes with the claim
-		pv.Finalizers = []string{"external-provisioner.volume.kubernetes.io/finalizer"}
-		_, err = admin.CoreV1().PersistentVolumes().Update(t.Context(), pv, metav1.UpdateOptions{})
-	}
-	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
-		t.Fatal(err)
+	// The controller's protection goes with the claim. By a patch: the provisioner writes at the same time.
+	unprotect := []byte(`{"metadata":{"$deleteFromPrimitiveList/finalizers":["kubernetes.io/pv-protection"]}}`)
+	if _, err = admin.CoreV1().PersistentVolumes().Patch(t.Context(), volume, types.StrategicMergePatchType, unprotect, metav1.PatchOptions{}); !apierrors.IsNotFound(err) {
+		check(t, err)
 	}
 }
