@@ -29,7 +29,7 @@ type WitnessConfig struct {
 	// DataDir holds its key and its log. Required.
 	DataDir string
 	// Address is where a full peer is, as people write it: needed to join, later only if all full
-	// peers have moved. It is kept, and tried for each peer that is not at its own address.
+	// peers have moved. It is kept; unless it is a peer's own, it is tried for those that do not answer.
 	Address string
 	// Name and ReadToken, which returns the join token, are needed only to join.
 	Name      member.Name
@@ -77,7 +77,7 @@ func RunWitness(ctx context.Context, c WitnessConfig, out io.Writer) (err error)
 			return err
 		}
 	}
-	if err = w.state.resume(c); err == nil {
+	if err = w.state.prepareStart(c); err == nil {
 		w.given = w.state.Address
 		err = w.run(ctx)
 	}

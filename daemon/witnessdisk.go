@@ -107,8 +107,8 @@ func (s *witnessState) joinMesh(ctx context.Context, c WitnessConfig) error {
 
 var errOtherToken = errors.New("this witness has joined already, with another token")
 
-// resume returns why a witness that has joined cannot run as c says, and keeps c's address.
-func (s *witnessState) resume(c WitnessConfig) error {
+// prepareStart returns why a witness that has joined cannot run as c says, and keeps c's address.
+func (s *witnessState) prepareStart(c WitnessConfig) error {
 	if s.Mesh.Removed {
 		return errWitnessRemoved
 	}

@@ -7,8 +7,8 @@ import (
 	"skein.dev/skein/api/role"
 )
 
-// Member is a full peer or a witness as the daemon knows it from its Peer record and from
-// gossip.
+// Member is a full peer as the daemon knows it from its Peer record and from gossip, or a
+// witness.
 type Member struct {
 	ServerID member.ServerID
 	Name     member.Name

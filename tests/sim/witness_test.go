@@ -211,7 +211,7 @@ func TestNoEntryStaysBeforeASnapshotFromTheLeader(t *testing.T) {
 	})
 }
 
-// checkSecret fails the test if bytes on their way to a witness show what clients have written.
+// checkSecret panics if bytes on their way to a witness show what clients have written.
 func (w *simConn) checkSecret(b []byte) {
 	if w.far.IsWitness() && bytes.Contains(b, []byte(mirror+"/")) {
 		panic(fmt.Sprintf("%s sends %s data that are not encrypted: %q", w.self, w.far, b))
