@@ -24,6 +24,8 @@ import (
 	"k8s.io/client-go/tools/remotecommand"
 	"k8s.io/client-go/transport/spdy"
 	"k8s.io/client-go/util/exec"
+
+	"skein.dev/skein/api/sleep"
 )
 
 // executors are the two ways in which kubectl opens the streams of a process:
@@ -163,7 +165,12 @@ func attach(t *testing.T, name string, ex remotecommand.Executor, o remotecomman
 	if !o.Tty {
 		o.Stderr = io.Discard
 	}
-	go func() { _, _ = io.WriteString(write, input) }() // fails only with the test
+	defer in.Close()
+	go func() { // again and again: containerd passes input on before it has connected the output
+		for _, err := io.WriteString(write, input); err == nil && sleep.For(ctx, time.Second) == nil; {
+			_, err = io.WriteString(write, input)
+		}
+	}()
 	err := ex.StreamWithContext(ctx, o)
 	if got := seen.String(); !strings.Contains(got, want) {
 		t.Errorf("%s: %v, got %q, want %q", name, err, got, want)
