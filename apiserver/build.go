@@ -141,7 +141,8 @@ func (s *Server) buildServers() error {
 	if err != nil {
 		return fmt.Errorf("custom resources: %w", err)
 	}
-	s.crds = crds.Informers.Apiextensions().V1().CustomResourceDefinitions().Lister()
+	definitions := crds.Informers.Apiextensions().V1().CustomResourceDefinitions()
+	s.crds, s.crdInformer = definitions.Lister(), definitions.Informer()
 	own := copyConfigForChainedServer(cfg)
 	own.SkipOpenAPIInstallation = true // published lazily, see publish.go
 	kinds, err := own.Complete().New("skein", crds.GenericAPIServer)
@@ -199,7 +200,7 @@ func (s *Server) buildAggregator(cfg *genericapiserver.RecommendedConfig, kinds 
 	c.EnableMetrics = false
 	c.EnableProfiling = s.cfg.Profiling // here alone: the first server of the chain sees every path
 	agg, err := aggregation.New(aggregation.Config{
-		Generic: c, Kinds: kinds, GroupVersions: groupVersions(s.cfg.Kinds), Replaceable: metricsv1beta1.SchemeGroupVersion, CRDs: crds.Informers.Apiextensions().V1().CustomResourceDefinitions().Informer(),
+		Generic: c, Kinds: kinds, GroupVersions: groupVersions(s.cfg.Kinds), Replaceable: metricsv1beta1.SchemeGroupVersion, CRDs: s.crdInformer,
 		Objects: s.objects, Informers: s.Informers, CertFile: s.cfg.FrontProxy.CertFile, KeyFile: s.cfg.FrontProxy.KeyFile, Log: s.cfg.Log,
 	})
 	if err != nil {

@@ -179,6 +179,10 @@ func (s *Server) MetadataInformer(gvr schema.GroupVersionResource) cache.SharedI
 	})
 }
 
+// Definitions returns the informer of CustomResourceDefinitions by which this server knows what it
+// serves. The server runs it.
+func (s *Server) Definitions() cache.SharedIndexInformer { return s.crdInformer }
+
 // kindInStore returns the kind of a resource that is in the store, else "".
 func (s *Server) kindInStore(gvr schema.GroupVersionResource) string {
 	if r := s.resources[gvr.Group+"/"+gvr.Resource]; r != nil {

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	crdlisters "k8s.io/apiextensions-apiserver/pkg/client/listers/apiextensions/v1"
 	genericapiserver "k8s.io/apiserver/pkg/server"
+	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/api/trust"
@@ -54,6 +55,7 @@ type Server struct {
 	hub            *replica.Hub                  // reads the store for all informers
 	storageOptions *registry.Options             // how and where objects are stored
 	crds           crdlisters.CustomResourceDefinitionLister
+	crdInformer    cache.SharedIndexInformer
 	generic        *genericapiserver.GenericAPIServer
 	handler        http.Handler // the whole chain
 	fastPath       fastPath

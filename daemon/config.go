@@ -51,6 +51,7 @@ type Config struct {
 	ImageHigh       int      // percentage of the images' disk from which on unused ones go
 	PodMaxPIDs      int64    // processes of one pod; 0: a share of what the machine can have, -1: any number
 	SeccompDefault  bool     // the runtime's profile for containers that ask for none
+	AccessLog       string   // file with a line for each request to an Ingress or a Gateway; empty: none
 	VolumesDir      string   // where pods' volumes are; below DataDir if empty
 	VolumeGroup     string   // of LVM, in which new volumes are made; they are files if empty
 	LogLevel        string
@@ -133,6 +134,7 @@ func (c *Config) addPodFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.EvictionHard, "eviction-hard", c.EvictionHard, `thresholds below which pods are evicted, such as "imagefs.available<15%" (default: the kubelet's)`)
 	fs.IntVar(&c.ImageHigh, "image-gc-high-threshold", c.ImageHigh, "percentage of the images' disk in use from which on unused images are removed; 100 keeps them all")
 	fs.Int64Var(&c.PodMaxPIDs, "pod-max-pids", c.PodMaxPIDs, "processes and threads that one pod may have; 0 is a quarter of what the machine can, -1 any number")
+	fs.StringVar(&c.AccessLog, "access-log", c.AccessLog, "file that gets a line of JSON for each request to an Ingress or a Gateway; rotated at 100 MiB (default: none)")
 	fs.StringVar(&c.VolumesDir, "volumes-dir", c.VolumesDir, "directory for pods' volumes, for example on a disk of their own (default: volumes in the data directory)")
 	fs.StringVar(&c.VolumeGroup, "volume-group", c.VolumeGroup, "LVM volume group in which pods' new volumes are made (default: they are files)")
 	fs.BoolVar(&c.SeccompDefault, "seccomp-default", c.SeccompDefault, "confine containers that ask for no seccomp profile by the runtime's own")
@@ -186,7 +188,7 @@ func (c *Config) Complete() error {
 	if errs := validation.IsDNS1123Subdomain(c.Name); len(errs) > 0 {
 		return fmt.Errorf("name %q: %s", c.Name, errs[0])
 	}
-	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.VolumesDir, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig} {
+	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.VolumesDir, &c.AccessLog, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig} {
 		if *dir == "" {
 			continue // filepath.Abs would make it the working directory
 		}

@@ -2,8 +2,13 @@ package daemon
 
 import (
 	"context"
+	"fmt"
+	"io"
 	"net/netip"
 	"slices"
+
+	"gopkg.in/natefinch/lumberjack.v2"
+	"k8s.io/client-go/dynamic"
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/ingress"
@@ -12,17 +17,44 @@ import (
 	"skein.dev/skein/proxy"
 )
 
-// makeIngress makes what serves Ingresses. Only full peers do: it reads the Secrets with the
-// certificates of all hosts.
+// makeIngress makes what serves Ingresses and Gateways. Only full peers do: it reads the Secrets with
+// the certificates of all hosts.
 func (p *peer) makeIngress(ctx context.Context) error {
-	kit, err := p.newKits().makeKit(ctx, p.eventSource("ingress"), "system:skein-ingress")
+	const user = "system:skein-ingress"
+	kits := p.newKits()
+	kit, err := kits.makeKit(ctx, p.eventSource("ingress"), user)
 	if err != nil {
 		return err
 	}
-	p.ingress, err = ingress.New(ingress.Config{
-		Kit: kit, View: p.pool, IsInside: p.isInside, Domain: p.ClusterDomain, Metrics: p.ingressMetrics, Limit: link.NewClients(maxVisitors, maxVisitors).Limit,
-	})
+	c := ingress.Config{
+		Kit: kit, Definitions: p.api.Definitions(), View: p.pool, IsInside: p.isInside, Domain: p.ClusterDomain,
+		Metrics: p.ingressMetrics, Limit: link.NewClients(maxVisitors, maxVisitors).Limit,
+	}
+	for _, a := range p.Addresses {
+		if !slices.ContainsFunc(c.Addresses, func(b netip.Addr) bool { return a.Is4() == b.Is4() }) {
+			c.Addresses = append(c.Addresses, a)
+		}
+	}
+	if c.Dynamic, err = dynamic.NewForConfig(kits.config(user)); err != nil {
+		return fmt.Errorf("make client for gateways: %w", err)
+	}
+	if p.AccessLog != "" {
+		if c.AccessLog, err = openAccessLog(ctx, p.AccessLog); err != nil {
+			return err
+		}
+	}
+	p.ingress, err = ingress.New(c)
 	return err
+}
+
+// openAccessLog returns a log that is rotated at 100 MiB, keeps three old files and is closed when ctx ends.
+func openAccessLog(ctx context.Context, path string) (io.Writer, error) {
+	log := &lumberjack.Logger{Filename: path, MaxSize: 100, MaxBackups: 3}
+	if _, err := log.Write(nil); err != nil { // opens it: a wrong path is told at the start
+		return nil, fmt.Errorf("access-log: %w", err)
+	}
+	context.AfterFunc(ctx, func() { _ = log.Close() })
+	return log, nil
 }
 
 // isInside reports whether an address is a pod's, a Service's or a machine's. Of this machine it

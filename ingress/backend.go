@@ -2,10 +2,11 @@ package ingress
 
 import (
 	"cmp"
-	"crypto/tls"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -23,141 +24,118 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"skein.dev/skein/api/component"
+	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/api/member"
-	"skein.dev/skein/ingress/route"
 )
 
 // errNoEndpoint says that no pod of the service takes requests now.
 var errNoEndpoint = errors.New("no pod of the service is ready")
 
-const (
-	dialTimeout = 3 * time.Second
-	idleTimeout = 90 * time.Second
-	// idlePerPod is how many connections to a pod are kept for the next requests.
-	idlePerPod = 64
-)
-
 // backends asks the pods of services. A pod that takes no connection, or whose machine is dead, is
 // passed over for the next one: what is sent to it has not begun.
 type backends struct {
 	services serviceSource
-	machines *deadMachines
-	pods     transports
-	outside  transports // for Services of type ExternalName; the connections of one serve no other
+	machines deadMachines
+	mirrors  *mirrors
+	pods     *way
+	outside  *way // for Services of type ExternalName
 	tell     tellFunc
+	log      *slog.Logger
 }
 
-// tellFunc tells the owner of a rule's Ingress, by an event, what became of a request.
-type tellFunc func(r *route.Rule, reason, note string)
+// tellFunc tells the owner of a call's rule, by an event, what became of it.
+type tellFunc func(c *call, reason, note string)
 
-type transports struct {
-	plain http.RoundTripper // HTTP/1.1, and HTTP/2 where the pod offers it by TLS
-	http2 http.RoundTripper // HTTP/2 without TLS, for gRPC
-}
-
-func newBackends(services serviceSource, machines *deadMachines, isInside func(netip.Addr) bool, tell tellFunc) *backends {
+func newBackends(services serviceSource, isInside func(netip.Addr) bool, tell tellFunc, log *slog.Logger) *backends {
 	dialer := net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second}
 	outside := dialer
 	outside.Control = func(_, address string, _ syscall.RawConn) error {
 		return checkOutside(address, func(a netip.Addr) bool { return isInside(a) || services.hasAddress(a) })
 	}
-	return &backends{services: services, machines: machines, pods: newTransports(&dialer), outside: newTransports(&outside), tell: tell}
-}
-
-func newTransports(dialer *net.Dialer) transports {
-	base := func() *http.Transport {
-		return &http.Transport{
-			DialContext:     dialer.DialContext,
-			IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: idlePerPod, TLSHandshakeTimeout: dialTimeout,
-			DisableCompression: true, ForceAttemptHTTP2: true,
-			// Pods have certificates of their own making; the way to them is the pod network.
-			TLSClientConfig: &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}, //nolint:gosec // as ingress-nginx has it by default
-		}
-	}
-	h2 := base()
-	h2.Protocols = &http.Protocols{}
-	h2.Protocols.SetUnencryptedHTTP2(true)
-	h2.Protocols.SetHTTP2(true)
-	return transports{plain: base(), http2: h2}
+	return &backends{services: services, mirrors: newMirrors(), pods: newWay(&dialer), outside: newWay(&outside), tell: tell, log: log}
 }
 
 // RoundTrip implements http.RoundTripper for requests whose context has their call. The proxy
 // closes the request's body: the client may go on to send it long after the pod has begun to answer.
-func (b *backends) RoundTrip(r *http.Request) (*http.Response, error) {
-	c := findCall(r.Context())
+func (b *backends) RoundTrip(r *http.Request) (resp *http.Response, err error) {
+	ctx := r.Context()
+	c := findCall(ctx)
 	if c == nil {
 		return nil, errors.New("request without a rule")
 	}
-	rule := c.Rule
-	body := r.Body
-	all, outside, err := b.services.findEndpoints(rule)
+	body, cookie := b.mirrors.copyRequest(r, c), c.Options.Cookie
+	prefer := func(all []endpoint) int { return findPod(r, cookie, all) }
+	err = b.tryEndpoints(ctx, c, "tcp", prefer, func(to *way, at endpoint) (err error) {
+		// Before there is a connection another pod may still be asked.
+		try := r.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { b.machines.noteCall(ctx, c, at.machine) }}))
+		if body != nil {
+			try.Body = io.NopCloser(body) // a transport closes it when it fails
+		}
+		transport, scheme := to.chooseTransport(chooseProtocol(c.Options.Protocol, at.protocol), c.backend.TLS)
+		try.URL = new(*r.URL)
+		try.URL.Scheme, try.URL.Host, c.pod = scheme, at.address, at.address
+		if resp, err = transport.RoundTrip(try); err == nil && cookie.Name != "" && findPod(r, cookie, []endpoint{at}) < 0 { //nolint:bodyclose // the proxy does
+			resp.Header.Add("Set-Cookie", newCookie(r, cookie, at.address).String())
+		}
+		return err //nolint:wrapcheck // the proxy looks at it
+	})
+	return resp, err
+}
+
+// chooseProtocol returns how a pod is asked, by what its rule and the port of its Service say.
+func chooseProtocol(rule, port string) string {
+	if rule == "GRPC" && port == "HTTPS" {
+		return "GRPCS"
+	}
+	return cmp.Or(rule, port)
+}
+
+// tryEndpoints calls try with the endpoints of a call's backend, in random order, until it does not
+// fail to dial. prefer, if set, may name the one to begin with.
+func (b *backends) tryEndpoints(ctx context.Context, c *call, network string, prefer func([]endpoint) int, try func(*way, endpoint) error) error {
+	all, outside, err := b.services.findEndpoints(c.backend, network)
 	to := b.pods
 	if outside {
 		to = b.outside
 	}
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	if n := findPod(r, rule.Options.Cookie, all); n > 0 {
-		all[0], all[n] = all[n], all[0]
+	if prefer != nil {
+		if n := prefer(all); n > 0 {
+			all[0], all[n] = all[n], all[0]
+		}
 	}
-	if err == nil {
-		err = errNoEndpoint
-	}
+	err = cmp.Or(err, errNoEndpoint)
 	for _, at := range all {
 		if b.machines.isDead(at.machine) {
 			continue
 		}
-		// Before there is a connection another pod may still be asked.
-		sent := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { b.machines.noteCall(r.Context(), c, at.machine) }}
-		try := r.Clone(httptrace.WithClientTrace(r.Context(), sent))
-		if body != nil {
-			try.Body = io.NopCloser(body) // a transport closes it when it fails
-		}
-		try.URL.Scheme, try.URL.Host = "http", at.address
-		transport := to.plain
-		switch cmp.Or(rule.Options.Protocol, at.protocol) {
-		case "HTTPS", "GRPCS":
-			try.URL.Scheme = "https"
-		case "GRPC":
-			transport = to.http2
-		}
-		var resp *http.Response
-		if resp, err = transport.RoundTrip(try); err == nil {
-			setCORS(resp.Header, r, rule.Options.CORS)
-			if c := rule.Options.Cookie; c.Name != "" && findPod(r, c, []endpoint{at}) < 0 {
-				resp.Header.Add("Set-Cookie", newCookie(r, c, at.address).String())
-			}
-			return resp, nil
+		if err = try(to, at); err == nil {
+			return nil
 		}
 		var dial *net.OpError
-		if r.Context().Err() != nil || !errors.As(err, &dial) || dial.Op != "dial" {
-			return nil, err //nolint:wrapcheck // the proxy looks at it
+		if ctx.Err() != nil || !errors.As(err, &dial) || dial.Op != "dial" {
+			return err
 		}
 		if dial.Timeout() && !outside {
-			b.tellSilent(rule, at)
+			b.tellSilent(c, at)
 		}
 	}
 	for _, refused := range []error{errInside, errIsolated} {
 		if errors.Is(err, refused) {
-			b.tell(rule, "ExternalNameRefused", fmt.Sprintf("Service %s is of type ExternalName: %v", rule.Service.Name, refused))
+			b.tell(c, "ExternalNameRefused", fmt.Sprintf("Service %s is of type ExternalName: %v", c.backend.Service.Name, refused))
 		}
 	}
-	return nil, fmt.Errorf("%s port %s: %w", rule.Service, nameOfPort(rule), err)
+	return fmt.Errorf("%s port %s: %w", c.backend.Service, cmp.Or(c.backend.Port.Name, strconv.Itoa(int(c.backend.Port.Number))), err)
 }
 
 // tellSilent tells of a pod that does not refuse a connection, but says nothing, where a NetworkPolicy
-// may be the reason: only the pod's own machine is let through unasked, so that an Ingress works by
+// may be the reason: only the pod's own machine is let through unasked, so that a rule works by
 // one machine and not by the next.
-func (b *backends) tellSilent(r *route.Rule, at endpoint) {
-	if policies, _ := b.services.policies.NetworkPolicies(r.Service.Namespace).List(labels.Everything()); len(policies) > 0 { // an informer's lister does not fail
-		b.tell(r, "PodNotReached", fmt.Sprintf("Pod %s of service %s does not answer. If a NetworkPolicy isolates it, that must allow the addresses of all machines, by ipBlock", at.address, r.Service.Name))
+func (b *backends) tellSilent(c *call, at endpoint) {
+	service := c.backend.Service
+	if policies, _ := b.services.policies.NetworkPolicies(service.Namespace).List(labels.Everything()); len(policies) > 0 { // an informer's lister does not fail
+		b.tell(c, "PodNotReached", fmt.Sprintf("Pod %s of service %s does not answer. If a NetworkPolicy isolates it, that must allow the addresses of all machines, by ipBlock", at.address, service.Name))
 	}
-}
-
-func nameOfPort(r *route.Rule) string {
-	if r.Port.Name != "" {
-		return r.Port.Name
-	}
-	return strconv.Itoa(int(r.Port.Number))
 }
 
 // endpoint is where a pod takes requests.
@@ -169,12 +147,12 @@ type endpoint struct {
 }
 
 // listEndpoints returns the pods behind a port of a service: those that are ready, else those that
-// end and still serve.
-func (s serviceSource) listEndpoints(svc *corev1.Service, to networkingv1.ServiceBackendPort) []endpoint {
-	if svc.Spec.Type == corev1.ServiceTypeExternalName {
+// end and still serve. The Service of a Gateway has none: requests could go round for ever.
+func (s serviceSource) listEndpoints(svc *corev1.Service, to networkingv1.ServiceBackendPort, network string) []endpoint {
+	if svc.Spec.Type == corev1.ServiceTypeExternalName || ingressclass.IsManaged(svc) {
 		return nil
 	}
-	port := findPort(svc, to)
+	port := findPort(svc, to, network)
 	if port == nil {
 		return nil
 	}
@@ -185,14 +163,14 @@ func (s serviceSource) listEndpoints(svc *corev1.Service, to networkingv1.Servic
 	var ready, ending []endpoint
 	for _, slice := range all {
 		number := findSlicePort(slice, port.Name)
-		if number == "" || slice.AddressType == discoveryv1.AddressTypeFQDN {
+		if number == 0 || slice.AddressType == discoveryv1.AddressTypeFQDN || ingressclass.IsManaged(slice) {
 			continue
 		}
 		for _, e := range slice.Endpoints {
 			if len(e.Addresses) == 0 {
 				continue
 			}
-			at := endpoint{address: net.JoinHostPort(e.Addresses[0], number), protocol: readProtocol(port), pod: findTarget(e.TargetRef)}
+			at := endpoint{address: net.JoinHostPort(e.Addresses[0], strconv.Itoa(number)), protocol: readProtocol(port), pod: findTarget(e.TargetRef)}
 			if e.NodeName != nil {
 				at.machine = member.Name(*e.NodeName)
 			}
@@ -209,10 +187,11 @@ func (s serviceSource) listEndpoints(svc *corev1.Service, to networkingv1.Servic
 	return ready
 }
 
-// findPort returns the port of the service that a backend names; nil: it has none such.
-func findPort(svc *corev1.Service, to networkingv1.ServiceBackendPort) *corev1.ServicePort {
+// findPort returns the port of the service that a backend names, for network "tcp" or "udp"; nil: it
+// has none such.
+func findPort(svc *corev1.Service, to networkingv1.ServiceBackendPort, network string) *corev1.ServicePort {
 	for i, p := range svc.Spec.Ports {
-		if p.Protocol != corev1.ProtocolUDP && (to.Name != "" && p.Name == to.Name || to.Number != 0 && p.Port == to.Number) {
+		if (p.Protocol == corev1.ProtocolUDP) == (network == "udp") && (to.Name != "" && p.Name == to.Name || to.Number != 0 && p.Port == to.Number) {
 			return &svc.Spec.Ports[i]
 		}
 	}
@@ -234,13 +213,17 @@ func readProtocol(port *corev1.ServicePort) string {
 	return ""
 }
 
-func findSlicePort(s *discoveryv1.EndpointSlice, name string) string {
+// findSlicePort returns the number of the port with that name; 0 if there is none, or no slice.
+func findSlicePort(s *discoveryv1.EndpointSlice, name string) int {
+	if s == nil {
+		return 0
+	}
 	for _, p := range s.Ports {
 		if p.Port != nil && (p.Name == nil && name == "" || p.Name != nil && *p.Name == name) {
-			return strconv.Itoa(int(*p.Port))
+			return int(*p.Port)
 		}
 	}
-	return ""
+	return 0
 }
 
 // dropForeignUpgrades removes wishes for another protocol than WebSocket. The proxy would pass

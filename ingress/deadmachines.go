@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"sync"
+	"time"
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/ingress/route"
@@ -13,28 +14,49 @@ import (
 // errMachineDied says that a request was sent to a pod whose machine has died since.
 var errMachineDied = errors.New("the machine of the pod has died")
 
-// call is a request on its way, with the rule by which it is served. It is a value of the request's
-// context.
+// errDeadline says that a request has taken longer than its rule allows.
+var errDeadline = errors.New("the request has taken too long")
+
+// call is a request on its way, or a connection, with the rule by which it is served. That of a
+// request is a value of its context.
 type call struct {
 	*route.Rule
 
-	end     context.CancelCauseFunc
-	silence *silence // of the pod; nil: it has no limit
-	status  int      // of the answer; 0: there is none yet
+	backend  *route.Backend
+	port     int // as the client knows it
+	end      context.CancelCauseFunc
+	silence  *silence    // of the pod; nil: it has no limit
+	deadline *time.Timer // nil: there is none
+	pod      string      // the address that was asked last
+	status   int         // of the answer; 0: there is none yet
 }
 
 type callKey struct{}
 
-// beginCall returns the request with its call. end must be called when it is answered.
-func beginCall(r *http.Request, rule *route.Rule) (with *http.Request, end func()) {
+// begin returns the request with its call. end must be called when it is answered.
+func (c *call) begin(r *http.Request) (with *http.Request, end func()) {
 	ctx, cancel := context.WithCancelCause(r.Context())
-	c := &call{Rule: rule, end: cancel}
+	c.end = cancel
 	r = r.WithContext(context.WithValue(ctx, callKey{}, c))
-	if rule.Options.Timeout <= 0 || r.Header.Get("Upgrade") != "" {
-		return r, func() { cancel(nil) }
+	if limit := c.Options.Deadline; limit > 0 {
+		c.deadline = time.AfterFunc(limit, func() { cancel(errDeadline) })
 	}
-	c.silence = limitSilence(r, rule.Options.Timeout, func() { cancel(errSilent) })
-	return r, func() { c.silence.timer.Stop(); cancel(nil) }
+	if limit := c.Options.Timeout; limit > 0 && r.Header.Get("Upgrade") == "" {
+		c.silence = limitSilence(r, limit, func() { cancel(errSilent) })
+	}
+	return r, func() {
+		if c.silence != nil {
+			c.silence.timer.Stop()
+		}
+		c.liftDeadline()
+		cancel(nil)
+	}
+}
+
+func (c *call) liftDeadline() {
+	if c.deadline != nil {
+		c.deadline.Stop()
+	}
 }
 
 func findCall(ctx context.Context) *call {

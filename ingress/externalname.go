@@ -52,22 +52,22 @@ func (s serviceSource) hasAddress(a netip.Addr) bool {
 	})
 }
 
-// findEndpoints returns where a rule leads, and whether that is outside of the cluster.
-func (s serviceSource) findEndpoints(r *route.Rule) (all []endpoint, outside bool, err error) {
-	svc, err := s.services.Services(r.Service.Namespace).Get(r.Service.Name)
+// findEndpoints returns where a backend is, and whether that is outside of the cluster.
+func (s serviceSource) findEndpoints(b *route.Backend, network string) (all []endpoint, outside bool, err error) {
+	svc, err := s.services.Services(b.Service.Namespace).Get(b.Service.Name)
 	if err != nil {
 		return nil, false, errNoEndpoint
 	}
 	if svc.Spec.Type != corev1.ServiceTypeExternalName {
-		return s.listEndpoints(svc, r.Port), false, nil
+		return s.listEndpoints(svc, b.Port, network), false, nil
 	}
 	name, inside := strings.CutSuffix(strings.ToLower(strings.TrimSuffix(svc.Spec.ExternalName, ".")), "."+s.domain)
 	if !inside {
-		if r.Port.Number == 0 {
+		if b.Port.Number == 0 {
 			return nil, false, errNoEndpoint
 		}
-		at := net.JoinHostPort(svc.Spec.ExternalName, strconv.Itoa(int(r.Port.Number)))
-		return []endpoint{{address: at, protocol: readProtocol(findPort(svc, r.Port))}}, true, nil
+		at := net.JoinHostPort(svc.Spec.ExternalName, strconv.Itoa(int(b.Port.Number)))
+		return []endpoint{{address: at, protocol: readProtocol(findPort(svc, b.Port, network))}}, true, nil
 	}
 	labels := strings.Split(name, ".")
 	if len(labels) != 3 || labels[2] != "svc" {
@@ -77,7 +77,7 @@ func (s serviceSource) findEndpoints(r *route.Rule) (all []endpoint, outside boo
 	if err != nil {
 		return nil, false, errNoEndpoint
 	}
-	all = s.listEndpoints(to, r.Port)
+	all = s.listEndpoints(to, b.Port, network)
 	if to.Namespace == svc.Namespace || len(all) == 0 {
 		return all, false, nil
 	}

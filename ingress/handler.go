@@ -3,63 +3,95 @@ package ingress
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/netip"
 	"strconv"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
-
-	corelisters "k8s.io/client-go/listers/core/v1"
 
 	"skein.dev/skein/ingress/route"
 )
 
-// handler answers the requests of clients from outside by the present table.
+// handler answers the requests of clients from outside.
 type handler struct {
-	table atomic.Pointer[route.Table]
-	proxy *httputil.ReverseProxy
-	door  doorkeeper
-	// hasCertificate reports whether a host has one of its own.
-	hasCertificate func(host string) bool
-	metrics        *Metrics
-	log            *slog.Logger
+	proxy     *httputil.ReverseProxy
+	services  serviceSource
+	door      doorkeeper
+	certs     *certificates
+	metrics   *Metrics
+	accessLog *slog.Logger // nil: there is none
+	log       *slog.Logger
 }
 
-func newHandler(to http.RoundTripper, secrets corelisters.SecretLister, metrics *Metrics, log *slog.Logger) *handler {
-	h := &handler{door: doorkeeper{secrets: secrets}, metrics: metrics, log: log}
-	h.table.Store(route.NewTable(nil))
-	h.proxy = &httputil.ReverseProxy{Transport: to, Rewrite: rewriteRequest, ModifyResponse: noteAnswer, ErrorHandler: h.answerError, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
+func newHandler(to *backends, certs *certificates, c Config) *handler {
+	h := &handler{services: to.services, door: doorkeeper{secrets: certs.secrets}, certs: certs, metrics: c.Metrics, log: c.Kit.Log}
+	if c.AccessLog != nil {
+		h.accessLog = slog.New(slog.NewJSONHandler(c.AccessLog, nil))
+	}
+	h.proxy = &httputil.ReverseProxy{
+		Transport: to, Rewrite: rewriteRequest, ModifyResponse: rewriteAnswer, ErrorHandler: h.answerError, BufferPool: &buffers{},
+		ErrorLog: slog.NewLogLogger(h.log.Handler(), slog.LevelDebug),
+	}
 	return h
 }
 
-// ServeHTTP implements http.Handler.
-func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Opaque != "" { // as "x:http://host/path": rules would see no path, and the pod that one
-		http.Error(w, "the request's target is no path", http.StatusBadRequest)
-		return
+// buffers implements httputil.BufferPool: else each answer, however short, makes 32 KiB of garbage.
+type buffers struct{ pool sync.Pool }
+
+type buffer = [32 << 10]byte
+
+// Get implements httputil.BufferPool.
+func (b *buffers) Get() []byte {
+	if one, ok := b.pool.Get().(*buffer); ok {
+		return one[:]
+	}
+	return new(buffer)[:]
+}
+
+// Put implements httputil.BufferPool.
+func (b *buffers) Put(one []byte) { b.pool.Put((*buffer)(one)) }
+
+// serveRequest answers a request that has come to a port.
+func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *route.Port) {
+	c, began := &call{port: port.Number}, time.Now()
+	if h.accessLog != nil {
+		rec := &recorder{ResponseWriter: w}
+		w = rec
+		defer h.logRequest(rec, r, c, began)
 	}
 	host := nameHost(r.Host)
-	rule := h.table.Load().Find(host, r.URL.Path)
-	if rule == nil {
-		http.Error(w, "no Ingress leads "+host+r.URL.Path+" anywhere", http.StatusNotFound)
+	table := findTable(w, r, port, host)
+	if table == nil {
 		return
 	}
-	if o := rule.Options; r.TLS == nil && (o.ForceHTTPS || o.PreferHTTPS && h.hasCertificate(host)) {
+	if c.Rule = table.Find(host, r); c.Rule == nil {
+		http.Error(w, "no Ingress or route leads "+host+r.URL.Path+" anywhere", http.StatusNotFound)
+		return
+	}
+	if o := &c.Options; r.TLS == nil && (o.ForceHTTPS || o.PreferHTTPS && h.certs.hasCertificate(table, host)) {
 		to := *r.URL
 		to.Scheme, to.Host = "https", host
 		http.Redirect(w, r, to.String(), http.StatusPermanentRedirect)
 		return
 	}
-	if answerPreflight(w, r, rule.Options.CORS) || !h.door.letIn(w, r, rule.Options.Access) || answerRedirect(w, r, rule.Options) {
+	c.backend = h.chooseBackend(r, c.Rule)
+	if cors := &c.backend.Filters.CORS; cors.IsPreflight(r) {
+		cors.SetHeaders(w.Header(), r.Header)
+		w.WriteHeader(http.StatusNoContent)
 		return
 	}
-	if limit := rule.Options.MaxBody; limit > 0 {
+	if !h.door.letIn(w, r, c.Options.Access) || answerRedirect(w, r, &c.Options) || answerWithoutPod(w, r, c, host) {
+		return
+	}
+	if limit := c.Options.MaxBody; limit > 0 {
 		if r.ContentLength > limit {
 			http.Error(w, fmt.Sprintf("the request has more than %d bytes", limit), http.StatusRequestEntityTooLarge)
 			return
@@ -67,23 +99,86 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.Body = http.MaxBytesReader(w, r.Body, limit)
 	}
 	dropForeignUpgrades(r.Header)
-	began := time.Now()
-	r, end := beginCall(r, rule)
-	defer func() { end(); h.metrics.countRequest(rule, findCall(r.Context()).status, time.Since(began)) }()
+	r, end := c.begin(r)
+	defer func() { end(); h.metrics.countRequest(c, time.Since(began)) }()
 	h.proxy.ServeHTTP(w, r)
 }
 
-// noteAnswer is called when a pod begins to answer.
-func noteAnswer(resp *http.Response) error {
-	if c := findCall(resp.Request.Context()); c != nil {
-		c.status = resp.StatusCode
-		c.watchSilence(resp)
+// findTable returns the table of the listener for a request's host; nil: the request has been answered.
+func findTable(w http.ResponseWriter, r *http.Request, port *route.Port, host string) *route.Table {
+	switch l := port.FindListener(host); {
+	case r.URL.Opaque != "": // as "x:http://host/path": rules would see no path, and the pod that one
+		http.Error(w, "the request's target is no path", http.StatusBadRequest)
+	case l == nil || l.Closed:
+		http.Error(w, "no listener serves "+host, http.StatusNotFound)
+	case r.TLS != nil && (l != port.FindListener(r.TLS.ServerName) || l.Protocol != route.HTTPS): // RFC 9110, 7.4
+		http.Error(w, "the connection was made for another host", http.StatusMisdirectedRequest)
+	case r.TLS != nil && l.ClientAuth == tls.RequireAndVerifyClientCert && len(r.TLS.VerifiedChains) == 0:
+		w.Header().Set("Connection", "close")
+		http.Error(w, "the connection was made before a client certificate was needed", http.StatusMisdirectedRequest)
+	default:
+		return l.Table
 	}
 	return nil
 }
 
+// chooseBackend returns the backend of a rule that gets the request: where chance would decide, the one
+// with the pod that the client's cookie names.
+func (h *handler) chooseBackend(r *http.Request, rule *route.Rule) *route.Backend {
+	drawn := false
+	chosen := rule.ChooseBackend(r, func(n int) int { drawn = true; return rand.IntN(n) })
+	if !drawn || rule.Options.Cookie.Name == "" {
+		return chosen
+	}
+	for i := range rule.Backends {
+		b := &rule.Backends[i]
+		if all, _, _ := h.services.findEndpoints(b, "tcp"); b.Weight > 0 && findPod(r, rule.Options.Cookie, all) >= 0 { // without any: not this one
+			return b
+		}
+	}
+	return chosen
+}
+
+// answerWithoutPod answers a request that its route redirects, or has no backend for.
+func answerWithoutPod(w http.ResponseWriter, r *http.Request, c *call, host string) bool {
+	f := &c.backend.Filters
+	switch {
+	case f.Redirect != nil:
+		from := *r.URL
+		if from.Scheme, from.Host = "http", host; r.TLS != nil {
+			from.Scheme = "https"
+		}
+		w.Header().Set("Location", f.Redirect.Locate(from, c.port, c.Match.Path))
+		f.CORS.SetHeaders(w.Header(), r.Header)
+		route.EditHeader(w.Header(), f.Response)
+		w.WriteHeader(f.Redirect.Code)
+	case c.backend.Service.Name != "":
+		return false
+	case c.Options.Protocol == "GRPC": // to its clients this is UNAVAILABLE
+		http.Error(w, "the route has no backend that can be used", http.StatusServiceUnavailable)
+	default:
+		http.Error(w, "the route has no backend that can be used", http.StatusInternalServerError)
+	}
+	return true
+}
+
+// rewriteAnswer is called when a pod begins to answer.
+func rewriteAnswer(resp *http.Response) error {
+	c := findCall(resp.Request.Context())
+	if c == nil {
+		return nil
+	}
+	if c.status = resp.StatusCode; c.status == http.StatusSwitchingProtocols {
+		c.liftDeadline()
+	}
+	c.watchSilence(resp)
+	c.backend.Filters.CORS.SetHeaders(resp.Header, resp.Request.Header)
+	route.EditHeader(resp.Header, c.backend.Filters.Response)
+	return nil
+}
+
 // answerRedirect sends the client elsewhere if the Ingress wants that.
-func answerRedirect(w http.ResponseWriter, r *http.Request, o route.Options) bool {
+func answerRedirect(w http.ResponseWriter, r *http.Request, o *route.Options) bool {
 	switch {
 	case o.Redirect != "":
 		http.Redirect(w, r, o.Redirect, o.RedirectCode)
@@ -113,21 +208,25 @@ func rewriteRequest(p *httputil.ProxyRequest) {
 	if c == nil {
 		return
 	}
-	p.Out.Host = cmp.Or(c.Options.Host, p.In.Host)
+	p.Out.Host = cmp.Or(c.backend.Filters.Host, p.In.Host)
 	dropClaims(p.Out.Header)
 	p.SetXForwarded()
-	scheme, port := "http", HTTPPort
-	if p.In.TLS != nil {
-		scheme, port = "https", HTTPSPort
-	}
-	p.Out.Header.Set("X-Forwarded-Scheme", scheme)
-	p.Out.Header.Set("X-Forwarded-Port", strconv.Itoa(port))
+	p.Out.Header.Set("X-Forwarded-Scheme", p.Out.Header.Get("X-Forwarded-Proto"))
+	p.Out.Header.Set("X-Forwarded-Port", strconv.Itoa(c.port))
 	if client, _, err := net.SplitHostPort(p.In.RemoteAddr); err == nil {
 		p.Out.Header.Set("X-Real-Ip", client)
 	}
 	if to := c.RewritePath(p.In.URL.Path); to != p.In.URL.Path {
 		p.Out.URL.Path, p.Out.URL.RawPath = to, ""
 	}
+	if edit := c.backend.Filters.Path; edit != nil {
+		edit.Apply(p.Out.URL, c.Match.Path)
+	}
+	route.EditHeader(p.Out.Header, c.backend.Filters.Request)
+	if host := p.Out.Header.Get("Host"); host != "" { // a filter has set it
+		p.Out.Host = host
+	}
+	dropForeignUpgrades(p.Out.Header)
 }
 
 // dropClaims removes what a client says of itself in the place of a proxy. To many programs, such as
@@ -150,7 +249,7 @@ func (h *handler) answerError(w http.ResponseWriter, r *http.Request, err error)
 	case errors.Is(err, errNoEndpoint):
 		code = http.StatusServiceUnavailable
 	case errors.Is(context.Cause(r.Context()), errMachineDied):
-	case errors.Is(context.Cause(r.Context()), errSilent):
+	case errors.Is(context.Cause(r.Context()), errSilent), errors.Is(context.Cause(r.Context()), errDeadline):
 		code = http.StatusGatewayTimeout
 	case r.Context().Err() != nil:
 		return // the client has gone

@@ -1,34 +1,36 @@
-// Package ingress serves the cluster's Ingresses on every peer: it takes HTTP and HTTPS requests
-// on the machine's own addresses and passes them to pods.
+// Package ingress serves the cluster's Ingresses and Gateways on every full peer: it takes requests
+// and connections from outside, and passes them to pods.
 //
-// Its invariant: the ports are open only while an Ingress asks for them, so that a machine without
-// one can serve something else there.
+// Its invariant: a port is open only while an object asks for it, so that a machine without one
+// can serve something else there.
 package ingress
 
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
-	"net/http"
 	"net/netip"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
-	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/dynamic"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	networkinglisters "k8s.io/client-go/listers/networking/v1"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/lru"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/ingress/route"
 )
 
 // The ports of HTTP and HTTPS.
@@ -37,10 +39,16 @@ const (
 	HTTPSPort = ingressclass.HTTPSPort
 )
 
-// Config configures a Server; Kit and IsInside are required.
+// Config configures a Server; Kit, Addresses and IsInside are required.
 type Config struct {
 	Kit component.Kit
-	// View has the other peers, of which one tells users about their Ingresses. Requests to pods of
+	// Addresses are the machine's, at most one of each family. The Services of Gateways lead there.
+	Addresses []netip.Addr
+	// Definitions is an informer of CustomResourceDefinitions that others run, and Dynamic reaches
+	// their kinds. Without them the Gateway API is not served.
+	Definitions cache.SharedIndexInformer
+	Dynamic     dynamic.Interface
+	// View has the other peers, of which one tells users about their objects. Requests to pods of
 	// one that dies end. nil: there are none.
 	View member.View
 	// IsInside reports whether an address is a pod's, a Service's or a machine's. No Service of
@@ -50,32 +58,43 @@ type Config struct {
 	Domain string
 	// Metrics count requests; nil: nobody reads them.
 	Metrics *Metrics
+	// AccessLog gets a line of JSON for each request; nil: there is no such log.
+	AccessLog io.Writer
 	// Limit bounds the connections that are accepted; nil means no bound.
 	Limit func(net.Listener) net.Listener
-	// Listen opens a port, by default on all addresses of the machine.
-	Listen func(ctx context.Context, port int) (net.Listener, error)
+	// Listen opens a TCP port, by default on all addresses of the machine, and ListenPacket a UDP port.
+	Listen       func(ctx context.Context, port int) (net.Listener, error)
+	ListenPacket func(ctx context.Context, at netip.AddrPort) (net.PacketConn, error)
 }
 
-// Server serves Ingresses.
+// Server serves Ingresses and Gateways.
 type Server struct {
 	serviceSource
 
-	cfg       Config
-	log       *slog.Logger
-	ingresses networkinglisters.IngressLister
-	classes   networkinglisters.IngressClassLister
-	secrets   corelisters.SecretLister
-	speaker   component.Speaker
-	handler   *handler
-	machines  *deadMachines
-	certs     certificates
-	fallback  *tls.Certificate
-	synced    []cache.InformerSynced
-	changed   chan struct{}     // holds at most one
-	open      atomic.Bool       // both ports are, or are about to be
-	refused   string            // why they cannot be opened
-	told      map[string]string // by reason and Ingress: what the last event listed
-	notes     notes
+	cfg        Config
+	log        *slog.Logger
+	ingresses  networkinglisters.IngressLister
+	classes    networkinglisters.IngressClassLister
+	speaker    component.Speaker
+	handler    *handler
+	backends   *backends
+	certs      *certificates
+	references *references
+	flows      *lru.Cache // of *flow, by flowKey
+	synced     []cache.InformerSynced
+	notes      notes
+
+	unread      *component.Dirty[source]
+	unpublished *component.Dirty[struct{}]
+	served      atomic.Pointer[served]
+	open        atomic.Bool // the machine's ports for Ingresses are, or are about to be
+
+	// The fields below are Run's.
+	running      sync.WaitGroup
+	machinePorts []*socket
+	sockets      map[portKey]*socket
+	refused      string            // why machinePorts cannot be opened
+	told         map[string]string // by reason and Ingress: what the last event listed
 }
 
 // serviceSource finds the pods of services.
@@ -87,20 +106,15 @@ type serviceSource struct {
 	domain   string
 }
 
-const (
-	retryAfter    = 10 * time.Second
-	shutdownGrace = 5 * time.Second
-	headerTimeout = 10 * time.Second
-)
-
-// New takes its informers from the kit. It opens nothing yet.
-func New(c Config) (*Server, error) {
-	if c.IsInside == nil || c.Kit.Informers == nil {
-		return nil, errors.New("ingress: Kit and IsInside are needed")
-	}
+func (c *Config) setDefaults() {
 	if c.Listen == nil {
 		c.Listen = func(ctx context.Context, port int) (net.Listener, error) {
 			return (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", port))
+		}
+	}
+	if c.ListenPacket == nil {
+		c.ListenPacket = func(ctx context.Context, at netip.AddrPort) (net.PacketConn, error) {
+			return (&net.ListenConfig{}).ListenPacket(ctx, "udp", at.String())
 		}
 	}
 	if c.Metrics == nil {
@@ -109,6 +123,14 @@ func New(c Config) (*Server, error) {
 	if c.Kit.Log == nil {
 		c.Kit.Log = slog.New(slog.DiscardHandler)
 	}
+}
+
+// New takes its informers from the kit. It opens nothing yet.
+func New(c Config) (*Server, error) {
+	if c.IsInside == nil || c.Kit.Informers == nil || len(c.Addresses) == 0 {
+		return nil, errors.New("ingress: Kit, Addresses and IsInside are needed")
+	}
+	c.setDefaults()
 	core, networking := c.Kit.Informers.Core().V1(), c.Kit.Informers.Networking().V1()
 	slices := c.Kit.Informers.Discovery().V1().EndpointSlices().Informer()
 	if err := component.IndexSlices(slices); err != nil {
@@ -118,220 +140,83 @@ func New(c Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	machines := &deadMachines{}
 	s := &Server{
-		fallback: fallback, machines: machines, cfg: c, log: c.Kit.Log, secrets: core.Secrets().Lister(),
-		ingresses: networking.Ingresses().Lister(), classes: networking.IngressClasses().Lister(),
+		cfg: c, log: c.Kit.Log, ingresses: networking.Ingresses().Lister(), classes: networking.IngressClasses().Lister(),
 		serviceSource: serviceSource{
 			services: core.Services().Lister(), slices: slices.GetIndexer(), pods: core.Pods().Lister(), policies: networking.NetworkPolicies().Lister(),
 			domain: strings.ToLower(cmp.Or(c.Domain, "cluster.local")),
 		},
 		speaker: component.Speaker{Self: c.Kit.Peer, View: c.View, Nodes: core.Nodes().Lister()},
-		changed: make(chan struct{}, 1), told: map[string]string{},
+		certs:   &certificates{secrets: core.Secrets().Lister(), fallback: fallback, log: c.Kit.Log, known: map[types.NamespacedName]parsedSecret{}},
+		flows:   lru.NewWithEvictionFunc(maxFlows, func(_ lru.Key, f any) { f.(*flow).end(nil) }), //nolint:forcetypeassert // nothing else is in it
+		unread:  component.NewDirty[source](), unpublished: component.NewDirty[struct{}](),
+		sockets: map[portKey]*socket{}, told: map[string]string{},
 	}
-	s.handler = newHandler(newBackends(s.serviceSource, machines, c.IsInside, s.tellOfRequest), core.Secrets().Lister(), c.Metrics, c.Kit.Log)
-	s.handler.hasCertificate = s.hasCertificate
-	for _, i := range []cache.SharedIndexInformer{
-		slices, core.Secrets().Informer(), core.Nodes().Informer(), networking.NetworkPolicies().Informer(),
-	} {
-		s.synced = append(s.synced, i.HasSynced)
-	}
-	note := func(any) {
-		select {
-		case s.changed <- struct{}{}:
-		default:
+	s.backends = newBackends(s.serviceSource, c.IsInside, s.tellOfRequest, s.log)
+	s.handler = newHandler(s.backends, s.certs, c)
+	s.synced = []cache.InformerSynced{core.Secrets().Informer().HasSynced, networking.NetworkPolicies().Informer().HasSynced}
+	if c.Definitions != nil {
+		s.references = &references{core: core, certs: s.certs}
+		for _, i := range s.references.listInformers() {
+			s.synced = append(s.synced, i.HasSynced)
 		}
 	}
-	noteAll := cache.ResourceEventHandlerFuncs{AddFunc: note, UpdateFunc: func(_, o any) { note(o) }, DeleteFunc: note}
-	forget := cache.ResourceEventHandlerFuncs{DeleteFunc: func(o any) { c.Metrics.forgetIngress(component.ObjectKey(o)) }}
-	if _, err := networking.Ingresses().Informer().AddEventHandler(forget); err != nil {
-		return nil, fmt.Errorf("watch ingresses: %w", err)
+	return s, s.addHandlers()
+}
+
+// addHandlers has the changes of objects wake the server.
+func (s *Server) addHandlers() error {
+	core, networking := s.cfg.Kit.Informers.Core().V1(), s.cfg.Kit.Informers.Networking().V1()
+	reread := onAnyEvent(func(any) { s.unread.Add(ingressSource) })
+	republish := func(any) { s.unpublished.Add(struct{}{}) }
+	forget := func(obj any) {
+		namespace, name, _ := strings.Cut(component.ObjectKey(obj), "/")
+		s.cfg.Metrics.forgetOwner(route.Owner{Kind: route.KindIngress, NamespacedName: types.NamespacedName{Namespace: namespace, Name: name}})
 	}
-	for informer, handler := range map[cache.SharedIndexInformer]cache.ResourceEventHandler{
-		networking.Ingresses().Informer(): noteAll, networking.IngressClasses().Informer(): noteAll,
-		core.Services().Informer(): cache.FilteringResourceEventHandler{FilterFunc: ingressclass.TakesPorts, Handler: noteAll},
-		core.Pods().Informer():     cache.FilteringResourceEventHandler{FilterFunc: ingressclass.TakesPorts, Handler: noteAll},
+	for _, h := range []struct {
+		cache.SharedIndexInformer
+		cache.ResourceEventHandler
+	}{
+		{networking.Ingresses().Informer(), reread},
+		{networking.Ingresses().Informer(), cache.ResourceEventHandlerFuncs{DeleteFunc: forget}},
+		{networking.IngressClasses().Informer(), reread},
+		{core.Services().Informer(), cache.FilteringResourceEventHandler{FilterFunc: func(o any) bool { return ingressclass.TakesPorts(o) || isManaged(o) }, Handler: reread}},
+		{core.Pods().Informer(), cache.FilteringResourceEventHandler{FilterFunc: ingressclass.TakesPorts, Handler: reread}},
+		{core.Nodes().Informer(), cache.ResourceEventHandlerFuncs{AddFunc: republish, DeleteFunc: republish}},
+		{s.cfg.Kit.Informers.Discovery().V1().EndpointSlices().Informer(), cache.FilteringResourceEventHandler{FilterFunc: isManaged, Handler: onAnyEvent(republish)}},
 	} {
-		reg, err := informer.AddEventHandler(handler)
+		reg, err := h.AddEventHandler(h.ResourceEventHandler)
 		if err != nil {
-			return nil, fmt.Errorf("watch ingresses: %w", err)
+			return fmt.Errorf("watch ingresses: %w", err)
 		}
 		s.synced = append(s.synced, reg.HasSynced)
 	}
-	return s, nil
+	if s.cfg.Definitions == nil {
+		return nil
+	}
+	if _, err := s.cfg.Definitions.AddEventHandler(onAnyEvent(func(obj any) {
+		if strings.HasSuffix(component.ObjectKey(obj), "."+gatewayv1.GroupName) {
+			s.unread.Add(gatewaySource)
+		}
+	})); err != nil {
+		return fmt.Errorf("watch custom resource definitions: %w", err)
+	}
+	return nil
 }
 
-// OpenPorts returns the ports on which the server listens now.
+// isManaged reports whether an object of an informer, or its tombstone, was made for a Gateway.
+func isManaged(obj any) bool {
+	if gone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
+		obj = gone.Obj
+	}
+	o, ok := obj.(metav1.Object)
+	return ok && ingressclass.IsManaged(o)
+}
+
+// OpenPorts returns the ports of the machine on which Ingresses are served now.
 func (s *Server) OpenPorts() []uint16 {
 	if !s.open.Load() {
 		return nil
 	}
 	return []uint16{HTTPPort, HTTPSPort}
-}
-
-// Run serves until ctx ends. Requests that have begun then have a moment to finish.
-func (s *Server) Run(ctx context.Context) error {
-	if !cache.WaitForCacheSync(ctx.Done(), s.synced...) {
-		return nil
-	}
-	following, unfollow := context.WithCancel(ctx)
-	var follower sync.WaitGroup
-	defer follower.Wait()
-	defer unfollow()
-	if s.cfg.View != nil {
-		follower.Go(func() { s.machines.followMembers(following, s.cfg.View) })
-	}
-	var servers []*http.Server
-	var running sync.WaitGroup
-	defer func() { stopServers(ctx, servers, &running); s.open.Store(false) }()
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-s.changed:
-		case <-timer.C:
-		}
-		table := s.readTable()
-		s.handler.table.Store(table)
-		switch {
-		case table.IsEmpty() || s.givesWay():
-			stopServers(ctx, servers, &running)
-			s.open.Store(false)
-			servers, s.refused = nil, ""
-		case servers == nil:
-			var err error
-			if servers, err = s.startServers(ctx, &running); err != nil {
-				s.log.WarnContext(ctx, "cannot serve ingresses", "err", err, "retryAfter", retryAfter)
-				timer.Reset(retryAfter)
-				s.refused = err.Error()
-				s.readTable() // tells
-			} else {
-				s.refused = ""
-			}
-		}
-	}
-}
-
-// startServers opens both ports, or none.
-func (s *Server) startServers(ctx context.Context, running *sync.WaitGroup) (_ []*http.Server, err error) {
-	s.open.Store(true) // first: nobody is to take them for another program's
-	defer func() { s.open.Store(err == nil) }()
-	plain, err := s.cfg.Listen(ctx, HTTPPort)
-	if err != nil {
-		return nil, fmt.Errorf("listen for HTTP: %w", err)
-	}
-	secure, err := s.cfg.Listen(ctx, HTTPSPort)
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("listen for HTTPS: %w", err), plain.Close())
-	}
-	var out []*http.Server
-	if s.cfg.Limit != nil {
-		plain, secure = s.cfg.Limit(plain), s.cfg.Limit(secure)
-	}
-	for _, l := range []net.Listener{plain, secure} {
-		srv := &http.Server{Handler: s.handler, ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug)}
-		serve := srv.Serve
-		if l == secure {
-			srv.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: s.presentCertificate}
-			serve = func(l net.Listener) error { return srv.ServeTLS(l, "", "") }
-		}
-		running.Go(func() {
-			if err := serve(l); !errors.Is(err, http.ErrServerClosed) {
-				s.log.WarnContext(ctx, "serving ingresses ended", "err", err)
-			}
-		})
-		out = append(out, srv)
-	}
-	return out, nil
-}
-
-func stopServers(ctx context.Context, servers []*http.Server, running *sync.WaitGroup) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace)
-	defer cancel()
-	var all sync.WaitGroup
-	for _, srv := range servers {
-		all.Go(func() {
-			if srv.Shutdown(ctx) != nil {
-				_ = srv.Close() // connections that are still busy
-			}
-		})
-	}
-	all.Wait()
-	running.Wait()
-}
-
-// presentCertificate returns the certificate for the host that a client names.
-func (s *Server) presentCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	if cert := s.findCertificate(hello.ServerName); cert != nil {
-		return cert, nil
-	}
-	return s.fallback, nil
-}
-
-// findCertificate returns the certificate that an Ingress lists for the host, else one that is
-// good for it; nil: there is none.
-func (s *Server) findCertificate(host string) *tls.Certificate {
-	table := s.handler.table.Load()
-	if name, listed := table.FindCertificate(host); listed {
-		if cert := s.readCertificate(name); cert != nil {
-			return cert
-		}
-	}
-	for _, name := range table.ListCertificates(host) {
-		if cert := s.readCertificate(name); cert != nil && cert.Leaf.VerifyHostname(host) == nil {
-			return cert
-		}
-	}
-	return nil
-}
-
-// hasCertificate reports whether a host is to be asked by HTTPS: an Ingress lists it for a
-// certificate, be that there yet or not, or has one that is good for it.
-func (s *Server) hasCertificate(host string) bool {
-	_, listed := s.handler.table.Load().FindCertificate(host)
-	return listed || s.findCertificate(host) != nil
-}
-
-// readCertificate returns the certificate in a Secret; nil: it has none that can be used.
-func (s *Server) readCertificate(name types.NamespacedName) *tls.Certificate {
-	secret, err := s.secrets.Secrets(name.Namespace).Get(name.Name)
-	if err == nil {
-		var cert *tls.Certificate
-		if cert, err = s.certs.parseSecret(secret); err == nil {
-			return cert
-		}
-	}
-	s.log.Debug("certificate of a host cannot be used", "secret", name, "err", err)
-	return nil
-}
-
-// certificates keeps parsed Secrets until they change.
-type certificates struct {
-	mu    sync.Mutex // guards the field below
-	known map[string]parsedSecret
-}
-
-type parsedSecret struct {
-	version string
-	cert    *tls.Certificate
-}
-
-func (c *certificates) parseSecret(secret *corev1.Secret) (*tls.Certificate, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	key := secret.Namespace + "/" + secret.Name
-	if p, ok := c.known[key]; ok && p.version == secret.ResourceVersion {
-		return p.cert, nil
-	}
-	cert, err := tls.X509KeyPair(secret.Data[corev1.TLSCertKey], secret.Data[corev1.TLSPrivateKeyKey])
-	if err != nil {
-		return nil, fmt.Errorf("read certificate: %w", err)
-	}
-	if c.known == nil {
-		c.known = map[string]parsedSecret{}
-	}
-	c.known[key] = parsedSecret{secret.ResourceVersion, &cert}
-	return &cert, nil
 }

@@ -52,7 +52,7 @@ func startMachine(t *testing.T, objects ...runtime.Object) *machine {
 	m := &machine{client: fake.NewClientset(objects...), events: events.NewFakeRecorder(10), view: membertest.New("n1", "n2"), metrics: ingress.NewMetrics(), ports: map[int]string{}}
 	factory := informers.NewSharedInformerFactory(m.client, 0)
 	s, err := ingress.New(ingress.Config{
-		Kit: component.Kit{Peer: "n1", Informers: factory, Recorder: m.events}, View: m.view,
+		Kit: component.Kit{Peer: "n1", Informers: factory, Recorder: m.events}, View: m.view, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
 		IsInside: func(netip.Addr) bool { return m.inside.Load() }, Metrics: m.metrics,
 		Listen: func(ctx context.Context, port int) (net.Listener, error) {
 			if m.refuses.Load() {

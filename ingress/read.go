@@ -4,28 +4,59 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 
 	"skein.dev/skein/api/ingressclass"
+	"skein.dev/skein/ingress/gateway"
 	"skein.dev/skein/ingress/route"
 )
 
 // maxNote bounds the bytes of a list in an event: the API takes 1024 in all.
 const maxNote = 900
 
-// readTable makes the table of all Ingresses, and tells about what has no effect.
-func (s *Server) readTable() *route.Table {
-	all, err := s.ingresses.List(labels.Everything())
-	if err != nil {
-		return route.NewTable(nil) // an informer's lister does not fail
+// ingressPlan is what the Ingresses ask of the peers.
+type ingressPlan struct {
+	onMachines *route.Table     // for the machines' own ports
+	classes    []*route.Gateway // those with addresses of their own
+	updates    []gateway.Update // of their Ingresses
+}
+
+// readIngresses makes the tables of all Ingresses, and tells about what has no effect.
+func (s *Server) readIngresses() (plan ingressPlan) {
+	all, _ := s.ingresses.List(labels.Everything())   // an informer's lister does not fail
+	classes, _ := s.classes.List(labels.Everything()) // likewise
+	byClass := map[string][]*networkingv1.Ingress{}   // "": those on the machines' ports
+	for _, i := range all {
+		if ingressclass.IsOurs(i, s.classes) {
+			own := ingressclass.FindOwnAddress(i, s.classes)
+			byClass[own] = append(byClass[own], i)
+		}
 	}
+	tables := map[string]*route.Table{"": route.NewTable(byClass[""])}
+	slices.SortFunc(classes, route.CompareAge)
+	for _, class := range classes {
+		if ingressclass.HasOwnAddress(class) {
+			tables[class.Name] = route.NewTable(byClass[class.Name])
+			g, updates := s.describeClass(class, byClass[class.Name], tables[class.Name])
+			plan.classes, plan.updates = append(plan.classes, g), append(plan.updates, updates...)
+		}
+	}
+	plan.onMachines = tables[""]
+	s.tellOfIngresses(all, tables)
+	return plan
+}
+
+// tellOfIngresses records an event for what has no effect, once. tables are by the class that has its
+// own address, or "".
+func (s *Server) tellOfIngresses(all []*networkingv1.Ingress, tables map[string]*route.Table) {
 	speaks, told := s.speaker.Speaks(), map[string]string{}
-	taken := s.listTakenPorts()
-	var ours []*networkingv1.Ingress
+	taken := sync.OnceValue(s.listTakenPorts)
 	for _, i := range all {
 		tellOf := func(speaks bool, reason, about string, list []string) {
 			text, key := strings.Join(list, ", "), i.Namespace+"/"+i.Name+" "+string(i.UID)+" "+about
@@ -42,17 +73,21 @@ func (s *Server) readTable() *route.Table {
 			}
 			continue
 		}
-		ours = append(ours, i)
-		if s.refused != "" { // each machine says it of itself
+		own := ingressclass.FindOwnAddress(i, s.classes)
+		if own == "" && s.refused != "" { // each machine says it of itself
 			tellOf(true, "PortTaken", "Requests do not reach it on machine "+string(s.cfg.Kit.Peer), []string{s.refused})
 		}
-		tell("PortTaken", "Requests do not reach it where others have the machines' ports", taken)
+		if own == "" {
+			tell("PortTaken", "Requests do not reach it where others have the machines' ports", taken())
+		}
 		tell("AnnotationNotCarriedOut", "These annotations have no effect here", route.ListUnknown(i))
 		tell("IngressClosed", "Nobody is let in", route.ListClosed(i))
 		tell("PathNotServed", "These paths lead nowhere", route.ListUnserved(i))
+		if table := tables[own]; table != nil {
+			tell("PathNotServed", "It is a canary, and no Ingress of its namespace without one has these paths", table.ListLoneCanaries(types.NamespacedName{Namespace: i.Namespace, Name: i.Name}))
+		}
 	}
 	s.told = told
-	return route.NewTable(ours)
 }
 
 // givesWay reports whether a pod on this machine's own network wants to listen on one of our

@@ -1,11 +1,14 @@
 package ingress
 
 import (
+	"fmt"
 	"maps"
 	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"skein.dev/skein/ingress/route"
 )
@@ -16,7 +19,7 @@ const tellAgainAfter = 10 * time.Minute
 // notes knows what events have told of requests, so that not every one causes another.
 type notes struct {
 	mu   sync.Mutex           // guards the field below
-	last map[string]time.Time // by reason, Ingress and Service
+	last map[string]time.Time // by reason, object and subject
 }
 
 // isDue reports whether something is to be told now.
@@ -35,9 +38,22 @@ func (n *notes) isDue(key string, now time.Time) bool {
 }
 
 // tellOfRequest implements tellFunc.
-func (s *Server) tellOfRequest(r *route.Rule, reason, note string) {
-	i, err := s.ingresses.Ingresses(r.Ingress.Namespace).Get(r.Ingress.Name)
-	if err == nil && s.cfg.Kit.Recorder != nil && s.notes.isDue(reason+" "+r.Ingress.String()+" "+r.Service.Name, time.Now()) {
-		s.cfg.Kit.Recorder.Eventf(i, nil, corev1.EventTypeWarning, reason, "Serving", "Machine %s: %s", s.cfg.Kit.Peer, note)
+func (s *Server) tellOfRequest(c *call, reason, note string) {
+	about := &corev1.ObjectReference{APIVersion: gatewayv1.GroupVersion.String(), Kind: c.Owner.Kind, Namespace: c.Owner.Namespace, Name: c.Owner.Name, UID: c.Owner.UID}
+	if c.Owner.Kind == route.KindIngress {
+		about.APIVersion = networkingv1.SchemeGroupVersion.String()
+	}
+	s.tellOnce(about, c.backend.Service.Name, reason, note)
+}
+
+// tell records an event about an object, unless it has just had one with this reason.
+func (s *Server) tell(about *corev1.ObjectReference, reason, note string) {
+	s.tellOnce(about, "", reason, note)
+}
+
+// tellOnce is like tell, for each subject apart.
+func (s *Server) tellOnce(about *corev1.ObjectReference, subject, reason, note string) {
+	if s.cfg.Kit.Recorder != nil && s.notes.isDue(fmt.Sprint(reason, about, subject), time.Now()) {
+		s.cfg.Kit.Recorder.Eventf(about, nil, corev1.EventTypeWarning, reason, "Serving", "Machine %s: %.*s", s.cfg.Kit.Peer, maxNote, note)
 	}
 }

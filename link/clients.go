@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"skein.dev/skein/api/duplex"
 	"skein.dev/skein/link/stage"
 )
 
@@ -153,6 +154,9 @@ func (c *clientConn) Close() error {
 	})
 	return c.Conn.Close()
 }
+
+// CloseWrite passes on the end of data.
+func (c *clientConn) CloseWrite() error { return duplex.CloseWrite(c.Conn) }
 
 // Limit returns l with the bounds on what it accepts.
 func (c *Clients) Limit(l net.Listener) net.Listener { return &limitedListener{l, c} }

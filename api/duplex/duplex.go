@@ -25,7 +25,13 @@ func copyOneWay(to, from net.Conn) {
 		_ = from.Close()
 		return
 	}
-	if t, ok := to.(*net.TCPConn); ok {
-		_ = t.CloseWrite()
+	_ = CloseWrite(to) // if it is broken, the other direction finds out
+}
+
+// CloseWrite tells the other side that no more data come, if the connection can do that.
+func CloseWrite(c net.Conn) error {
+	if half, ok := c.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
 	}
+	return nil
 }

@@ -101,8 +101,13 @@ func componentAccess() (a Access) {
 		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),
 		record)
 	role("system:skein-ingress", userSubject("system:skein-ingress"),
-		newRule("", resourceNames("services", "nodes", "secrets", "pods"), readVerbs()...), // certificates are in Secrets
-		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),
+		newRule("", resourceNames("services", "nodes", "secrets", "configmaps", "namespaces", "pods"), readVerbs()...), // certificates are in Secrets
+		newRule("", resourceNames("services"), "create", "patch", "delete"),                                            // one for each Gateway, whose endpoints are the peers
+		newRule("discovery.k8s.io", resourceNames("endpointslices"), append(readVerbs(), "create", "update", "delete")...),
+		newRule("networking.k8s.io", resourceNames("ingresses/status"), "update"),
+		newRule("gateway.networking.k8s.io", resourceNames("*"), readVerbs()...),
+		newRule("gateway.networking.k8s.io", resourceNames("*/status"), "update"),
+		newRule("gateway.networking.k8s.io", resourceNames("gatewayclasses"), "create"),
 		newRule("networking.k8s.io", resourceNames("ingresses", "ingressclasses", "networkpolicies"), readVerbs()...),
 		record)
 	role("system:skein-ingress-status", accountSubjects("ingress-status-controller"),

@@ -23,8 +23,7 @@ import (
 	"skein.dev/skein/controllers/run"
 )
 
-// ingressManager is the name under which the API records the addresses of Ingresses.
-const ingressManager = "ingress-status-controller"
+const ingressManager = ingressclass.StatusManager
 
 // isFullPeer reports whether the node is a full peer, which serves Ingresses.
 func isFullPeer(n *corev1.Node) bool {
@@ -43,7 +42,7 @@ type ingresses struct {
 	pods     corelisters.PodLister
 }
 
-// NewIngress returns the controller of the addresses of Ingresses that the peers serve.
+// NewIngress returns the controller of the addresses of Ingresses that the peers serve on the machines' ports.
 func NewIngress(kit component.Kit) (run.Controller, error) {
 	nodes, all, classes := kit.Informers.Core().V1().Nodes(), kit.Informers.Networking().V1().Ingresses(), kit.Informers.Networking().V1().IngressClasses()
 	services, pods := kit.Informers.Core().V1().Services(), kit.Informers.Core().V1().Pods()
@@ -87,6 +86,8 @@ func (c *ingresses) reconcile(ctx context.Context, key run.Key) (time.Duration, 
 	var want []networkingv1.IngressLoadBalancerIngress
 	switch ours := ingressclass.IsOurs(i, c.classes); {
 	case i.DeletionTimestamp != nil, !ours && !hasWrittenStatus(i):
+		return 0, nil
+	case ingressclass.FindOwnAddress(i, c.classes) != "": // the peers write these addresses, once they all serve it
 		return 0, nil
 	case ours:
 		nodes, err := c.nodes.List(labels.Everything())

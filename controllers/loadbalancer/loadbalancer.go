@@ -126,14 +126,14 @@ func changesClass(before, after any) bool {
 	return !ok || !same || (a.DeletionTimestamp == nil) != (b.DeletionTimestamp == nil) || ingressclass.Of(a) != ingressclass.Of(b)
 }
 
-// listIngresses returns those that the peers serve.
+// listIngresses returns those that the peers serve on the machines' ports.
 func (c *Controller) listIngresses() []*networkingv1.Ingress {
 	all, err := c.ingresses.List(labels.Everything())
 	if err != nil {
 		return nil // an informer's lister does not fail
 	}
 	return slices.DeleteFunc(all, func(i *networkingv1.Ingress) bool {
-		return i.DeletionTimestamp != nil || !ingressclass.IsOurs(i, c.classes)
+		return i.DeletionTimestamp != nil || !ingressclass.IsOurs(i, c.classes) || ingressclass.FindOwnAddress(i, c.classes) != ""
 	})
 }
 

@@ -11,8 +11,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 )
 
-// Options are what annotations ask for. They are those of ingress-nginx, which was retired in
-// 2026 and whose manifests are everywhere.
+// Options hold for all backends of a rule. Most are what annotations of an Ingress ask for: those
+// of ingress-nginx, which was retired in 2026 and whose manifests are everywhere.
 type Options struct {
 	// MaxBody is the largest request in bytes; 0: any.
 	MaxBody int64
@@ -21,10 +21,12 @@ type Options struct {
 	ForceHTTPS, PreferHTTPS bool
 	// Timeout is for how long the backend may say nothing while it is waited for; 0: any time.
 	Timeout time.Duration
+	// Deadline is how long a request may take, to the end of its answer; 0: any time.
+	Deadline time.Duration
+	// Unlogged keeps requests out of the access log.
+	Unlogged bool
 	// Access says who may send requests.
 	Access Access
-	// CORS is for pages of other sites.
-	CORS CORS
 	// Redirect is where all requests are sent; empty: to the backend. RedirectCode is the status
 	// of the answer.
 	Redirect     string
@@ -33,8 +35,6 @@ type Options struct {
 	AppRoot string
 	// Cookie keeps a client with one pod, if it has a name.
 	Cookie Cookie
-	// Host is the name by which the backend is asked; empty: the client's.
-	Host string
 	// Protocol is how the backend is asked: "HTTP", "HTTPS", "GRPC" or "GRPCS".
 	Protocol string
 
@@ -61,7 +61,8 @@ func knownAnnotations() []string {
 		"session-cookie-max-age", "session-cookie-expires", "session-cookie-secure", "session-cookie-change-on-failure",
 		"enable-cors", "cors-allow-origin", "cors-allow-methods", "cors-allow-headers", "cors-allow-credentials", "cors-expose-headers", "cors-max-age",
 		"permanent-redirect", "permanent-redirect-code", "temporal-redirect", "temporal-redirect-code", "app-root", "upstream-vhost",
-		"proxy-buffering", "proxy-request-buffering", "proxy-buffer-size", "proxy-buffers-number",
+		"canary", "canary-weight", "canary-weight-total", "canary-by-header", "canary-by-header-value", "canary-by-header-pattern", "canary-by-cookie",
+		"enable-access-log", "proxy-buffering", "proxy-request-buffering", "proxy-buffer-size", "proxy-buffers-number",
 	}
 }
 
@@ -93,7 +94,7 @@ func ListUnserved(i *networkingv1.Ingress) (out []string) {
 			continue
 		}
 		for _, p := range r.HTTP.Paths {
-			if _, err := newMatcher(p.Path, p.PathType, regex); err != nil {
+			if _, err := readPath(p.Path, p.PathType, regex); err != nil {
 				out = append(out, r.Host+p.Path+" "+err.Error())
 			} else if p.Backend.Service == nil {
 				out = append(out, r.Host+p.Path+" has a backend that is no Service")
@@ -109,7 +110,7 @@ func ListUnserved(i *networkingv1.Ingress) (out []string) {
 func readOptions(i *networkingv1.Ingress) Options {
 	get := func(name string) string { return i.Annotations[annotationPrefix+name] }
 	o := Options{
-		Access: readAccess(i), CORS: readCORS(i), AppRoot: get("app-root"), Host: get("upstream-vhost"),
+		Access: readAccess(i), AppRoot: get("app-root"), Unlogged: get("enable-access-log") == "false",
 		Protocol: strings.ToUpper(get("backend-protocol")), rewrite: get("rewrite-target"),
 		ForceHTTPS: get("force-ssl-redirect") == "true", PreferHTTPS: len(i.Spec.TLS) > 0 && get("ssl-redirect") != "false",
 	}

@@ -8,43 +8,47 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 )
 
-// matcher matches paths. The zero value matches all.
-type matcher struct {
-	text    string // without a slash at its end
-	exact   bool
-	pattern *regexp.Regexp // in place of text, which then only orders
+// Path matches paths. The zero value matches all.
+type Path struct {
+	// Text is a prefix of whole parts, without a slash at its end, or with Exact the whole path.
+	Text  string
+	Exact bool
+	// Pattern matches in place of Text, which then only orders.
+	Pattern *regexp.Regexp
+
+	written string // as an Ingress has it
 }
 
-// newMatcher returns the matcher of a path. What is left to the implementation is a prefix, also
+// readPath reads the path of an Ingress. What is left to the implementation is a prefix, also
 // in the form /path/* that tutorials print. Where an annotation says so it is a regular
 // expression; then a prefix with groups is one, too, as in manifests from before ingress-nginx
 // refused that.
-func newMatcher(path string, kind *networkingv1.PathType, regex bool) (matcher, error) {
+func readPath(path string, kind *networkingv1.PathType, regex bool) (Path, error) {
 	free := kind == nil || *kind == networkingv1.PathTypeImplementationSpecific
 	switch {
 	case !free && *kind == networkingv1.PathTypeExact:
-		return matcher{text: path, exact: true}, nil
+		return Path{Text: path, Exact: true}, nil
 	case regex && (free || strings.ContainsAny(path, `()[]|*+?^$\`)):
 		re, err := regexp.Compile("^(?i:" + path + ")")
 		if err != nil {
-			return matcher{}, fmt.Errorf("is no regular expression of Go's: %w", err)
+			return Path{}, fmt.Errorf("is no regular expression of Go's: %w", err)
 		}
-		return matcher{text: path, pattern: re}, nil
+		return Path{Text: path, Pattern: re}, nil
 	case free:
 		path = strings.TrimSuffix(path, "*")
 	}
-	return matcher{text: strings.TrimSuffix(path, "/")}, nil
+	return Path{Text: strings.TrimSuffix(path, "/")}, nil
 }
 
-func (m matcher) matches(path string) bool {
+func (m Path) matches(path string) bool {
 	switch {
-	case m.pattern != nil:
-		return m.pattern.MatchString(path)
-	case m.exact:
-		return path == m.text
+	case m.Pattern != nil:
+		return m.Pattern.MatchString(path)
+	case m.Exact:
+		return path == m.Text
 	}
-	rest, ok := strings.CutPrefix(path, m.text)
-	return ok && (rest == "" || rest[0] == '/' || m.text == "")
+	rest, ok := strings.CutPrefix(path, m.Text)
+	return ok && (rest == "" || rest[0] == '/' || m.Text == "")
 }
 
 // hasDots reports whether a path has a part "." or "..". Clients resolve them before they ask; a
@@ -76,10 +80,10 @@ func (r *Rule) RewritePath(path string) string {
 	if to == "" {
 		return path
 	}
-	if r.path.pattern == nil {
+	if r.Match.Path.Pattern == nil {
 		return numbered.ReplaceAllString(to, "")
 	}
 	path = mergeSlashes(path)
 	to = numbered.ReplaceAllString(to, "$${$1}") // or $1x would be a group named 1x
-	return string(r.path.pattern.ExpandString(nil, to, path, r.path.pattern.FindStringSubmatchIndex(path)))
+	return string(r.Match.Path.Pattern.ExpandString(nil, to, path, r.Match.Path.Pattern.FindStringSubmatchIndex(path)))
 }

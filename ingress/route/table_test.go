@@ -1,6 +1,8 @@
 package route_test
 
 import (
+	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -33,6 +35,10 @@ func newIngress(name, host string, paths ...path) *networkingv1.Ingress {
 	}
 	i.Spec.Rules = []networkingv1.IngressRule{r}
 	return i
+}
+
+func get(path string) *http.Request {
+	return &http.Request{Method: http.MethodGet, URL: &url.URL{Path: path}, Header: http.Header{}}
 }
 
 func backend(service string) networkingv1.IngressBackend {
@@ -84,8 +90,8 @@ func TestRequestsGoWhereTheClosestRuleSays(t *testing.T) {
 		{"for expressions, too", "regex.example", "//api/v1", "api", "/v1"},
 	} {
 		got, rewritten := "", ""
-		if r := table.Find(c.host, c.path); r != nil {
-			got, rewritten = r.Service.Name, r.RewritePath(c.path)
+		if r := table.Find(c.host, get(c.path)); r != nil {
+			got, rewritten = r.Backends[0].Service.Name, r.RewritePath(c.path)
 		}
 		if got != c.want || rewritten != c.rewritten {
 			t.Errorf("%s: %s%s goes to %q as %q, want %q as %q", c.rule, c.host, c.path, got, rewritten, c.want, c.rewritten)
@@ -101,7 +107,7 @@ func TestADefaultBackendHasWhatNoRuleMatches(t *testing.T) {
 	for _, c := range []struct{ host, path, want string }{
 		{"shop.example", "/else", "rest"}, {"nobody.test", "/", "rest"}, {"a.example", "/else", "wild"}, {"b.example", "/else", "wild"},
 	} {
-		if r := table.Find(c.host, c.path); r == nil || r.Service.Name != c.want {
+		if r := table.Find(c.host, get(c.path)); r == nil || r.Backends[0].Service.Name != c.want {
 			t.Errorf("%s%s goes to %+v, want %s", c.host, c.path, r, c.want)
 		}
 	}
@@ -114,7 +120,7 @@ func TestAHostWithOnePathOfItsOwnKeepsThoseOfItsWildcard(t *testing.T) {
 	for _, host := range []string{"*.example", ""} {
 		table := route.NewTable([]*networkingv1.Ingress{solver, newIngress("site", host, path{prefix, "/cart", "cart"}, path{prefix, "/", "site"})})
 		for at, want := range map[string]string{"/.well-known/acme-challenge/token": "solver", "/cart": "cart", "/": "site"} {
-			if r := table.Find("shop.example", at); r == nil || r.Service.Name != want {
+			if r := table.Find("shop.example", get(at)); r == nil || r.Backends[0].Service.Name != want {
 				t.Errorf("%s goes to %+v, want %s", at, r, want)
 			}
 		}
@@ -131,13 +137,13 @@ func TestCertificatesAreFoundByHost(t *testing.T) {
 			t.Errorf("%s: %v, want %q", host, got, want)
 		}
 	}
-	if r := table.Find("a.example", "/"); !r.Options.PreferHTTPS || r.Ingress != (types.NamespacedName{Namespace: "ns", Name: "i"}) {
+	if r := table.Find("a.example", get("/")); !r.Options.PreferHTTPS || r.Owner.NamespacedName != (types.NamespacedName{Namespace: "ns", Name: "i"}) {
 		t.Errorf("got %+v, want a redirect to HTTPS", r)
 	}
 	i.Annotations["nginx.ingress.kubernetes.io/ssl-redirect"] = "false"
 	i.Annotations["nginx.ingress.kubernetes.io/proxy-body-size"] = "8m"
 	i.Annotations["nginx.ingress.kubernetes.io/limit-rps"] = "5"
-	if r := route.NewTable([]*networkingv1.Ingress{i}).Find("a.example", "/"); r.Options.PreferHTTPS || r.Options.MaxBody != 8<<20 {
+	if r := route.NewTable([]*networkingv1.Ingress{i}).Find("a.example", get("/")); r.Options.PreferHTTPS || r.Options.MaxBody != 8<<20 {
 		t.Errorf("got %+v, want no redirect and 8 MiB", r.Options)
 	}
 	if got := route.ListUnknown(i); len(got) != 1 || got[0] != "nginx.ingress.kubernetes.io/limit-rps" {

@@ -1,0 +1,138 @@
+package ingress
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"k8s.io/apiextensions-apiserver/pkg/apihelpers"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/tools/cache"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"skein.dev/skein/ingress/gateway"
+	"skein.dev/skein/ingress/route"
+)
+
+// gatewayKinds watches those kinds of the Gateway API whose definitions are installed.
+type gatewayKinds struct {
+	client      dynamic.Interface
+	definitions cache.SharedIndexInformer
+	changed     func()            // is called when listObjects may return something else
+	deleted     func(route.Owner) // is called for each object that is gone
+	watches     map[string]*kindWatch
+}
+
+// kindWatch is the informer of one resource.
+type kindWatch struct {
+	version  string
+	informer cache.SharedIndexInformer
+	stop     context.CancelFunc
+}
+
+// followDefinitions begins and ends watches, which run in running until ctx ends, as kinds come and go.
+func (k *gatewayKinds) followDefinitions(ctx context.Context, running *sync.WaitGroup) error {
+	for resource, empty := range gateway.Kinds() {
+		version := k.chooseVersion(resource)
+		if w := k.watches[resource]; w != nil && w.version != version {
+			w.stop()
+			delete(k.watches, resource)
+		}
+		if version == "" || k.watches[resource] != nil {
+			continue
+		}
+		informer, err := k.newInformer(schema.GroupVersionResource{Group: gatewayv1.GroupName, Version: version, Resource: resource}, empty)
+		if err != nil {
+			return fmt.Errorf("watch %s: %w", resource, err)
+		}
+		ctx, stop := context.WithCancel(ctx)
+		k.watches[resource] = &kindWatch{version: version, informer: informer, stop: stop}
+		running.Go(func() { informer.RunWithContext(ctx) })
+		running.Go(func() {
+			if cache.WaitForCacheSync(ctx.Done(), informer.HasSynced) {
+				k.changed()
+			}
+		})
+	}
+	return nil
+}
+
+// chooseVersion returns the version in which a resource is read; empty: it is not served. Older
+// releases of the API have some kinds only in earlier versions, whose fields are the same.
+func (k *gatewayKinds) chooseVersion(resource string) string {
+	obj, _, _ := k.definitions.GetStore().GetByKey(resource + "." + gatewayv1.GroupName) // a store in memory does not fail
+	crd, ok := obj.(*apiextensionsv1.CustomResourceDefinition)
+	if !ok || !apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established) {
+		return ""
+	}
+	versions := []string{"v1", "v1beta1", "v1alpha3", "v1alpha2"}
+	if i := slices.IndexFunc(versions, func(v string) bool { return apihelpers.HasServedCRDVersion(crd, v) }); i >= 0 {
+		return versions[i]
+	}
+	return ""
+}
+
+// listsFirst has an informer begin with a list, which the peer answers without a quorum, too.
+type listsFirst struct{ *cache.ListWatch }
+
+// IsWatchListSemanticsUnSupported is what the reflector asks.
+func (listsFirst) IsWatchListSemanticsUnSupported() bool { return true }
+
+func (k *gatewayKinds) newInformer(resource schema.GroupVersionResource, empty gateway.Object) (cache.SharedIndexInformer, error) {
+	client := k.client.Resource(resource)
+	informer := cache.NewSharedIndexInformer(listsFirst{&cache.ListWatch{
+		ListWithContextFunc:  func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return client.List(ctx, o) },
+		WatchFuncWithContext: client.Watch,
+	}}, &unstructured.Unstructured{}, 0, nil)
+	if err := informer.SetTransform(func(obj any) (any, error) { return convertObject(obj, empty), nil }); err != nil {
+		return nil, err //nolint:wrapcheck // the caller does
+	}
+	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
+		AddFunc: func(any) { k.changed() }, UpdateFunc: func(_, _ any) { k.changed() },
+		DeleteFunc: func(obj any) {
+			if o, ok := obj.(gateway.Object); ok {
+				k.deleted(route.Owner{Kind: o.GetObjectKind().GroupVersionKind().Kind, NamespacedName: types.NamespacedName{Namespace: o.GetNamespace(), Name: o.GetName()}})
+			}
+			k.changed()
+		},
+	})
+	return informer, err //nolint:wrapcheck // the caller does
+}
+
+// convertObject returns an object with the type of empty. One that does not fit it, as only a
+// definition of somebody's own making lets in, stays as it is and has no effect.
+func convertObject(obj any, empty gateway.Object) any {
+	u, ok := obj.(*unstructured.Unstructured)
+	if !ok {
+		return obj
+	}
+	u.SetManagedFields(nil)
+	typed := empty.DeepCopyObject()
+	if runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, typed) != nil {
+		return obj
+	}
+	return typed
+}
+
+// listObjects returns the objects of all kinds; false: some are not known yet. Nothing may be decided
+// then: a policy that is missing would leave a backend without TLS.
+func (k *gatewayKinds) listObjects() (all []gateway.Object, complete bool) {
+	for _, w := range k.watches {
+		if !w.informer.HasSynced() {
+			return nil, false
+		}
+		for _, obj := range w.informer.GetStore().List() {
+			if o, ok := obj.(gateway.Object); ok {
+				all = append(all, o)
+			}
+		}
+	}
+	return all, true
+}

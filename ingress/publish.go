@@ -1,0 +1,184 @@
+package ingress
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"skein.dev/skein/api/ingressclass"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/ingress/gateway"
+	"skein.dev/skein/ingress/route"
+)
+
+const (
+	// confirmWithin is how long a status waits for a peer that does not confirm a Gateway's version.
+	confirmWithin = 5 * time.Second
+	// writeWithin bounds one request to the API.
+	writeWithin = 10 * time.Second
+	// A write that has failed is tried again after a pause that grows from the first to the last.
+	firstPause, lastPause = 500 * time.Millisecond, 30 * time.Second
+)
+
+// served is what this peer serves now. It is never changed.
+type served struct {
+	gateways []*route.Gateway
+	ports    map[portKey]int // the machine's, for those of the Gateways
+	updates  []gateway.Update
+	// complete says that gateways has all; before, no Service is deleted.
+	complete bool
+	// classVersion is the version of the API in which the GatewayClass is to be made; empty: it need not.
+	classVersion string
+}
+
+// publishState writes to the API until ctx ends: this peer's EndpointSlices, and on the first of the
+// peers Services and statuses. It runs apart, so that no request waits for the API.
+func (s *Server) publishState(ctx context.Context) {
+	waiting := map[types.UID]time.Time{}
+	pause := firstPause
+	for {
+		var members <-chan struct{}
+		if s.cfg.View != nil {
+			members = s.cfg.View.Changed()
+		}
+		var again <-chan time.Time
+		s.unpublished.Take()
+		if state := s.served.Load(); state != nil {
+			waits, err := s.publishOnce(ctx, state, waiting)
+			switch {
+			case err != nil:
+				s.log.DebugContext(ctx, "cannot write what Gateways need", "err", err, "retryAfter", pause)
+				again, pause = time.After(pause), min(2*pause, lastPause)
+			default:
+				pause = firstPause
+			}
+			if waits {
+				again = time.After(firstPause)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.unpublished.Wake():
+		case <-members:
+		case <-again:
+		}
+	}
+}
+
+// publishOnce reports whether statuses wait for other peers. waiting has since when, by Gateway.
+func (s *Server) publishOnce(ctx context.Context, state *served, waiting map[types.UID]time.Time) (waits bool, err error) {
+	var errs []error
+	write := func(f func(context.Context) error) {
+		ctx, cancel := context.WithTimeout(ctx, writeWithin)
+		defer cancel()
+		errs = append(errs, f(ctx))
+	}
+	peers := s.listServingPeers()
+	if slices.Contains(peers, s.cfg.Kit.Peer) {
+		for _, g := range state.gateways {
+			write(func(ctx context.Context) error { return s.writeSlices(ctx, g, state.ports, true) })
+		}
+	}
+	if verified := s.cfg.Kit.ReplicaVerified; len(peers) == 0 || peers[0] != s.cfg.Kit.Peer {
+		clear(waiting)
+		return false, errors.Join(errs...)
+	} else if verified != nil && !verified() {
+		return len(state.gateways) > 0 || state.classVersion != "", errors.Join(errs...)
+	}
+	if state.classVersion != "" {
+		write(func(ctx context.Context) error { return s.createClass(ctx, state.classVersion) })
+	}
+	for _, g := range state.gateways {
+		write(func(ctx context.Context) error {
+			return errors.Join(s.applyService(ctx, g), s.deleteStaleSlices(ctx, g))
+		})
+	}
+	if state.complete {
+		write(func(ctx context.Context) error { return s.deleteStaleServices(ctx, state.gateways) })
+	}
+	held := s.listUnconfirmed(state.gateways, peers, waiting)
+	for _, u := range state.updates {
+		if slices.ContainsFunc(u.After, func(g *route.Gateway) bool { return held[g.Owner.UID] }) {
+			waits = true
+		} else {
+			write(func(ctx context.Context) error { return s.writeStatus(ctx, u.Object) })
+		}
+	}
+	return waits, errors.Join(errs...)
+}
+
+// listServingPeers returns, by name, the full peers whose daemon runs and that have a Node.
+func (s *Server) listServingPeers() (out []member.Name) {
+	if s.cfg.View == nil {
+		return []member.Name{s.cfg.Kit.Peer}
+	}
+	for _, p := range s.cfg.View.Peers() {
+		if _, err := s.speaker.Nodes.Get(string(p.Name)); err == nil && p.State == member.Alive && !p.Worker {
+			out = append(out, p.Name)
+		}
+	}
+	return out
+}
+
+// listUnconfirmed returns the Gateways whose present version some of the peers do not show yet, unless
+// they have been waited for long enough. It keeps waiting up to date.
+func (s *Server) listUnconfirmed(all []*route.Gateway, peers []member.Name, waiting map[types.UID]time.Time) map[types.UID]bool {
+	held, unconfirmed := map[types.UID]bool{}, map[types.UID]bool{}
+	for _, g := range all {
+		uid := g.Owner.UID
+		if len(g.Ports) == 0 || !slices.ContainsFunc(peers, func(p member.Name) bool { return !s.hasConfirmed(p, g) }) {
+			continue
+		}
+		if unconfirmed[uid] = true; waiting[uid].IsZero() {
+			waiting[uid] = time.Now()
+		}
+		held[uid] = time.Since(waiting[uid]) < confirmWithin
+	}
+	for uid := range waiting {
+		if !unconfirmed[uid] {
+			delete(waiting, uid)
+		}
+	}
+	return held
+}
+
+// writeStatus writes the status of an object. One that has changed meanwhile is translated anew.
+func (s *Server) writeStatus(ctx context.Context, obj gateway.Object) (err error) {
+	if i, ok := obj.(*networkingv1.Ingress); ok {
+		_, err = s.cfg.Kit.Client.NetworkingV1().Ingresses(i.Namespace).UpdateStatus(ctx, i, metav1.UpdateOptions{FieldManager: ingressclass.StatusManager})
+	} else {
+		var u unstructured.Unstructured
+		if u.Object, err = runtime.DefaultUnstructuredConverter.ToUnstructured(obj); err == nil {
+			resource := u.GroupVersionKind().GroupVersion().WithResource(gateway.NameResource(obj))
+			_, err = s.cfg.Dynamic.Resource(resource).Namespace(obj.GetNamespace()).UpdateStatus(ctx, &u, metav1.UpdateOptions{FieldManager: ingressclass.Manager})
+		}
+	}
+	if err != nil && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
+		return fmt.Errorf("write status of %s/%s: %w", obj.GetNamespace(), obj.GetName(), err)
+	}
+	return nil
+}
+
+func (s *Server) createClass(ctx context.Context, version string) error {
+	resource := gatewayv1.SchemeGroupVersion.WithResource("gatewayclasses")
+	resource.Version = version
+	_, err := s.cfg.Dynamic.Resource(resource).Create(ctx, &unstructured.Unstructured{Object: map[string]any{
+		"apiVersion": resource.GroupVersion().String(), "kind": "GatewayClass", "metadata": map[string]any{"name": gateway.ClassName},
+		"spec": map[string]any{"controllerName": string(gateway.Controller)},
+	}}, metav1.CreateOptions{FieldManager: ingressclass.Manager})
+	if err != nil && !apierrors.IsAlreadyExists(err) {
+		return fmt.Errorf("create GatewayClass: %w", err)
+	}
+	return nil
+}

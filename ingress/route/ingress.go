@@ -1,0 +1,127 @@
+package route
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// CompareAge orders objects as their claims count: the oldest first, then by namespace and name.
+func CompareAge[T metav1.Object](a, b T) int {
+	return cmp.Or(
+		a.GetCreationTimestamp().Compare(b.GetCreationTimestamp().Time),
+		strings.Compare(a.GetNamespace(), b.GetNamespace()), strings.Compare(a.GetName(), b.GetName()),
+	)
+}
+
+// NewTable returns the table of Ingresses.
+func NewTable(all []*networkingv1.Ingress) *Table {
+	t := &Table{
+		byHost: map[string][]*Rule{}, certificates: map[string]types.NamespacedName{}, secrets: map[string][]types.NamespacedName{},
+		loneCanaries: map[types.NamespacedName][]string{},
+	}
+	sorted := slices.SortedFunc(slices.Values(all), CompareAge)
+	for _, i := range sorted {
+		if readCanary(i) == nil {
+			t.addRules(i)
+			t.addCertificates(i)
+		}
+	}
+	for _, i := range sorted {
+		if c := readCanary(i); c != nil {
+			t.addCanary(i, c)
+		}
+	}
+	t.Sort(compareRules)
+	return t
+}
+
+func (t *Table) addRules(i *networkingv1.Ingress) {
+	options := readOptions(i)
+	filters := Filters{Host: i.Annotations[annotationPrefix+"upstream-vhost"], CORS: readCORS(i)}
+	add := func(host string, b *networkingv1.IngressBackend, path Path, fallback bool) {
+		if b == nil || b.Service == nil {
+			return // a resource as the backend is for controllers that know it
+		}
+		r := &Rule{
+			Owner:    Owner{KindIngress, types.NamespacedName{Namespace: i.Namespace, Name: i.Name}, i.UID},
+			Backends: []Backend{{Service: types.NamespacedName{Namespace: i.Namespace, Name: b.Service.Name}, Port: b.Service.Port, Weight: 1, Filters: filters}},
+			Match:    Match{Path: path}, Options: options, fallback: fallback,
+		}
+		if c := &r.Options.Cookie; c.Path == "" { // else two services of a host would take each other's cookie
+			c.Path = "/"
+			if path.Pattern == nil {
+				c.Path = cmp.Or(path.Text, "/")
+			}
+		}
+		t.Add(strings.ToLower(host), r)
+		if fallback && t.fallback == nil {
+			t.fallback = r
+		}
+	}
+	for _, r := range i.Spec.Rules {
+		if r.HTTP == nil {
+			continue
+		}
+		for _, p := range r.HTTP.Paths {
+			if m, err := readPath(p.Path, p.PathType, options.regex); err == nil { // else ListUnserved tells
+				m.written = p.Path
+				add(r.Host, &p.Backend, m, false)
+			}
+		}
+	}
+	for _, host := range listHosts(i) {
+		add(host, i.Spec.DefaultBackend, Path{}, true)
+	}
+}
+
+func (t *Table) addCertificates(i *networkingv1.Ingress) {
+	for _, tls := range i.Spec.TLS {
+		if tls.SecretName == "" {
+			continue
+		}
+		secret := types.NamespacedName{Namespace: i.Namespace, Name: tls.SecretName}
+		for _, host := range tls.Hosts {
+			host = strings.ToLower(host)
+			if _, taken := t.certificates[host]; !taken {
+				t.certificates[host] = secret
+			}
+		}
+		for _, host := range listHosts(i) {
+			if !slices.Contains(t.secrets[host], secret) {
+				t.secrets[host] = append(t.secrets[host], secret)
+			}
+		}
+	}
+}
+
+// listHosts returns the hosts of an Ingress's rules; one without rules is for all.
+func listHosts(i *networkingv1.Ingress) (out []string) {
+	for _, r := range i.Spec.Rules {
+		out = append(out, strings.ToLower(r.Host))
+	}
+	if out == nil {
+		return []string{""}
+	}
+	return out
+}
+
+// compareRules orders the rules of a host: the longest path first, of equal ones the exact one
+// (KEP-1453).
+func compareRules(a, b *Rule) int {
+	order := func(is bool) int {
+		if is {
+			return 1
+		}
+		return 0
+	}
+	return cmp.Or(
+		cmp.Compare(order(a.fallback), order(b.fallback)),
+		cmp.Compare(len(b.Match.Path.Text), len(a.Match.Path.Text)),
+		cmp.Compare(order(b.Match.Path.Exact), order(a.Match.Path.Exact)),
+	)
+}

@@ -1,0 +1,56 @@
+package route
+
+import (
+	"net/http"
+	"regexp"
+	"strings"
+)
+
+// Match says which requests a rule is for: those that meet all of it. The zero value matches all.
+type Match struct {
+	Path Path
+	// Method is empty for all methods.
+	Method string
+	// Headers have names in the form of [http.CanonicalHeaderKey]. The values of a header that is
+	// repeated are joined by commas; of a repeated parameter the first counts.
+	Headers, Query []Field
+}
+
+// Field matches a header or a query parameter.
+type Field struct {
+	Name, Value string
+	Pattern     *regexp.Regexp // in place of Value
+}
+
+// matches reports whether a request, whose path is given without repeated slashes, meets m.
+func (m *Match) matches(r *http.Request, path string) bool {
+	if !m.Path.matches(path) || m.Method != "" && m.Method != r.Method {
+		return false
+	}
+	for _, f := range m.Headers {
+		values := r.Header[f.Name]
+		if f.Name == "Host" { // the server has taken it out
+			values = []string{r.Host}
+		}
+		if len(values) == 0 || !f.matches(strings.Join(values, ",")) {
+			return false
+		}
+	}
+	if len(m.Query) == 0 {
+		return true
+	}
+	query := r.URL.Query()
+	for _, f := range m.Query {
+		if !query.Has(f.Name) || !f.matches(query.Get(f.Name)) {
+			return false
+		}
+	}
+	return true
+}
+
+func (f Field) matches(value string) bool {
+	if f.Pattern != nil {
+		return f.Pattern.MatchString(value)
+	}
+	return value == f.Value
+}

@@ -1,0 +1,159 @@
+package ingress
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/ingress/route"
+)
+
+const (
+	shutdownGrace = 5 * time.Second
+	// headerTimeout bounds a TLS handshake and, again, a request's header.
+	headerTimeout = 10 * time.Second
+	// acceptAgain is the pause after an error of a socket, such as the want of files.
+	acceptAgain = 100 * time.Millisecond
+)
+
+// socket is a port of the machine on which the server listens.
+type socket struct {
+	number int
+	// port is what clients take it for. It may be replaced by one with the same protocol.
+	port atomic.Pointer[route.Port]
+	// close refuses new clients at once. Requests that have begun have a moment to finish.
+	close func()
+}
+
+// openSocket listens on a port of the machine. Its goroutines are in s.running, and outlive ctx until
+// it is closed.
+func (s *Server) openSocket(ctx context.Context, number int, port *route.Port) (*socket, error) {
+	sock := &socket{number: number}
+	sock.port.Store(port)
+	open := s.openStreams
+	if port.Protocol() == route.UDP {
+		open = s.openDatagrams
+	}
+	if err := open(context.WithoutCancel(ctx), sock); err != nil {
+		return nil, fmt.Errorf("listen for %s: %w", port.Protocol(), err)
+	}
+	return sock, nil
+}
+
+func (s *Server) openStreams(ctx context.Context, sock *socket) error {
+	l, err := s.cfg.Listen(ctx, sock.number)
+	if err != nil {
+		return err
+	}
+	if s.cfg.Limit != nil {
+		l = s.cfg.Limit(l)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	srv := &http.Server{
+		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.handler.serveRequest(w, r, sock.port.Load()) }),
+		BaseContext:       func(net.Listener) context.Context { return ctx }, // it ends WebSockets, which Shutdown does not know
+		ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, Protocols: &http.Protocols{},
+		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+	}
+	srv.Protocols.SetHTTP1(true)
+	srv.Protocols.SetHTTP2(true)
+	srv.Protocols.SetUnencryptedHTTP2(true) // for gRPC
+	requests := &handOver{addr: l.Addr(), conns: make(chan net.Conn), closed: make(chan struct{})}
+	serve := requests.give
+	switch protocol := sock.port.Load().Protocol(); {
+	case protocol.HasTLS():
+		config := &tls.Config{GetConfigForClient: s.chooseTLS} // it has the keys of session tickets
+		serve = func(conn net.Conn) { s.serveTLS(ctx, &greeting{Conn: conn, port: sock.port.Load()}, config, requests) }
+	case protocol == route.TCP:
+		serve = func(conn net.Conn) { s.backends.relay(ctx, conn, sock.port.Load().Listeners[0], "") }
+	}
+	s.running.Go(func() { _ = srv.Serve(requests) }) // it ends when that is closed
+	s.running.Go(func() {
+		for {
+			conn, err := l.Accept()
+			if err == nil {
+				s.running.Go(func() { serve(conn) })
+			} else if errors.Is(err, net.ErrClosed) || sleep.For(ctx, acceptAgain) != nil {
+				return
+			}
+		}
+	})
+	sock.close = func() {
+		_ = l.Close() // nothing is lost
+		s.running.Go(func() {
+			defer cancel()
+			grace, end := context.WithTimeout(ctx, shutdownGrace)
+			defer end()
+			if srv.Shutdown(grace) != nil {
+				_ = srv.Close() // connections that are still busy
+			}
+			_ = requests.Close()
+		})
+	}
+	return nil
+}
+
+func (s *Server) openDatagrams(ctx context.Context, sock *socket) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var conns []net.PacketConn
+	sock.close = func() {
+		cancel()
+		for _, c := range conns {
+			_ = c.Close() // nothing is lost
+		}
+	}
+	for _, a := range s.cfg.Addresses { // one each: an answer must come from the address that was asked
+		conn, err := s.cfg.ListenPacket(ctx, netip.AddrPortFrom(a, uint16(sock.number)))
+		if err != nil {
+			sock.close()
+			return err
+		}
+		conns = append(conns, conn)
+		s.running.Go(func() { s.serveDatagrams(ctx, conn, sock) })
+	}
+	return nil
+}
+
+// handOver is a net.Listener of connections that have been accepted elsewhere.
+type handOver struct {
+	addr   net.Addr
+	conns  chan net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+func (h *handOver) give(conn net.Conn) {
+	select {
+	case h.conns <- conn:
+	case <-h.closed:
+		_ = conn.Close() // nobody serves it
+	}
+}
+
+// Accept implements net.Listener.
+func (h *handOver) Accept() (net.Conn, error) {
+	select {
+	case conn := <-h.conns:
+		return conn, nil
+	case <-h.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements net.Listener.
+func (h *handOver) Close() error {
+	h.once.Do(func() { close(h.closed) })
+	return nil
+}
+
+// Addr implements net.Listener.
+func (h *handOver) Addr() net.Addr { return h.addr }

@@ -1,0 +1,100 @@
+package ingress
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+
+	"skein.dev/skein/api/duplex"
+	"skein.dev/skein/ingress/route"
+)
+
+var (
+	errNoListener  = errors.New("no listener serves that host")
+	errPassthrough = errors.New("the handshake is a pod's")
+)
+
+// greeting is a client's connection during the TLS handshake. It keeps what the client has sent until
+// the listener is known: a pod that ends TLS itself must get all of it.
+type greeting struct {
+	net.Conn
+
+	port     *route.Port
+	listener *route.Listener // nil: not known yet
+	host     string          // as the client names it
+	kept     []byte
+	replays  bool // Read returns what is kept first
+}
+
+// Read implements net.Conn.
+func (g *greeting) Read(p []byte) (int, error) {
+	if g.replays && len(g.kept) > 0 {
+		n := copy(p, g.kept)
+		g.kept = g.kept[n:]
+		return n, nil
+	}
+	n, err := g.Conn.Read(p)
+	if g.listener == nil {
+		g.kept = append(g.kept, p[:n]...) // package tls bounds a greeting
+	}
+	return n, err // callers look for the end of data
+}
+
+// Write implements net.Conn. It drops the alert with which our own handshake ends, where the client's
+// goes on with a pod.
+func (g *greeting) Write(p []byte) (int, error) {
+	if g.isPassthrough() && !g.replays {
+		return len(p), nil
+	}
+	return g.Conn.Write(p) // likewise
+}
+
+// CloseWrite passes on the end of data.
+func (g *greeting) CloseWrite() error { return duplex.CloseWrite(g.Conn) }
+
+func (g *greeting) isPassthrough() bool {
+	return g.listener != nil && g.listener.Protocol == route.Passthrough
+}
+
+// serveTLS gives a connection to the listener whose host the client names.
+func (s *Server) serveTLS(ctx context.Context, g *greeting, config *tls.Config, requests *handOver) {
+	conn := tls.Server(g, config)
+	limited, cancel := context.WithTimeout(ctx, headerTimeout)
+	err := conn.HandshakeContext(limited)
+	cancel()
+	switch {
+	case errors.Is(err, errPassthrough):
+		g.replays = true
+		s.backends.relay(ctx, g, g.listener, g.host)
+	case err != nil:
+		s.log.DebugContext(ctx, "handshake failed", "client", g.RemoteAddr(), "host", g.host, "err", err)
+		_ = g.Close() // it has been told
+	case g.listener.Protocol == route.TLS:
+		s.backends.relay(ctx, conn, g.listener, g.host)
+	default:
+		requests.give(conn)
+	}
+}
+
+// chooseTLS finds the listener of a [greeting], and returns how the handshake goes on.
+func (s *Server) chooseTLS(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	g := hello.Conn.(*greeting) //nolint:forcetypeassert // serveTLS has no other
+	g.host = hello.ServerName
+	l := g.port.FindListener(g.host)
+	if l == nil || l.Closed {
+		return nil, errNoListener
+	}
+	if g.listener = l; g.isPassthrough() {
+		return nil, errPassthrough
+	}
+	g.kept = nil
+	c := &tls.Config{MinVersion: tls.VersionTLS12, Certificates: l.Certificates, ClientAuth: l.ClientAuth, ClientCAs: l.ClientCAs}
+	if l.Protocol == route.HTTPS {
+		c.NextProtos = []string{"h2", "http/1.1"}
+	}
+	if len(l.Certificates) == 0 {
+		c.Certificates = []tls.Certificate{*s.certs.presentCertificate(l.Table, g.host)}
+	}
+	return c, nil
+}

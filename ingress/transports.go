@@ -1,0 +1,115 @@
+package ingress
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"skein.dev/skein/ingress/route"
+)
+
+const (
+	dialTimeout = 3 * time.Second
+	idleTimeout = 90 * time.Second
+	// idlePerPod is how many connections to a pod are kept for the next requests.
+	idlePerPod = 256
+)
+
+// way leads to pods, or out of the cluster. The connections of one serve no other.
+type way struct {
+	dialer *net.Dialer
+	plain  *http.Transport // HTTP/1.1, and HTTP/2 where the pod offers it by TLS
+	http2  *http.Transport // HTTP/2 without TLS, for gRPC
+
+	mu       sync.Mutex                 // guards the field below
+	verified map[string]*http.Transport // by the key of a route.BackendTLS
+}
+
+func newWay(dialer *net.Dialer) *way {
+	w := &way{dialer: dialer, verified: map[string]*http.Transport{}}
+	// Pods have certificates of their own making; the way to them is the pod network.
+	trusting := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12} //nolint:gosec // as ingress-nginx has it by default
+	w.plain, w.http2 = w.newTransport(trusting), w.newTransport(trusting.Clone())
+	w.http2.Protocols = &http.Protocols{}
+	w.http2.Protocols.SetUnencryptedHTTP2(true)
+	w.http2.Protocols.SetHTTP2(true)
+	return w
+}
+
+func (w *way) newTransport(c *tls.Config) *http.Transport {
+	return &http.Transport{
+		DialContext: w.dialer.DialContext, TLSClientConfig: c,
+		IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: idlePerPod, TLSHandshakeTimeout: dialTimeout,
+		DisableCompression: true, ForceAttemptHTTP2: true,
+	}
+}
+
+// chooseTransport returns the transport and the scheme for a protocol as Options have it.
+func (w *way) chooseTransport(protocol string, policy *route.BackendTLS) (*http.Transport, string) {
+	switch {
+	case policy != nil:
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.verified[policy.Key] == nil {
+			w.verified[policy.Key] = w.newTransport(newBackendTLS(policy))
+		}
+		return w.verified[policy.Key], "https"
+	case protocol == "HTTPS" || protocol == "GRPCS":
+		return w.plain, "https"
+	case protocol == "GRPC":
+		return w.http2, "http"
+	default:
+		return w.plain, "http"
+	}
+}
+
+// keepTransports drops the transports of all policies but those with these keys.
+func (w *way) keepTransports(keys map[string]bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	maps.DeleteFunc(w.verified, func(key string, t *http.Transport) bool {
+		if !keys[key] {
+			t.CloseIdleConnections()
+		}
+		return !keys[key]
+	})
+}
+
+// newBackendTLS returns the configuration that holds a pod to a policy.
+func newBackendTLS(p *route.BackendTLS) *tls.Config {
+	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: p.ServerName, RootCAs: p.Roots}
+	if p.Certificate != nil {
+		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return p.Certificate, nil }
+	}
+	if len(p.Hosts)+len(p.URIs) > 0 { // package tls knows only the server's name
+		c.InsecureSkipVerify = true
+		c.VerifyConnection = func(s tls.ConnectionState) error { return verifyNames(s.PeerCertificates, p) }
+	}
+	return c
+}
+
+// verifyNames checks a chain, which is not empty, and that it is for one of the policy's names.
+func verifyNames(chain []*x509.Certificate, p *route.BackendTLS) error {
+	leaf, options := chain[0], x509.VerifyOptions{Roots: p.Roots, Intermediates: x509.NewCertPool()}
+	for _, c := range chain[1:] {
+		options.Intermediates.AddCert(c)
+	}
+	if _, err := leaf.Verify(options); err != nil {
+		return fmt.Errorf("verify certificate: %w", err)
+	}
+	if slices.ContainsFunc(p.Hosts, func(host string) bool {
+		return slices.Contains(leaf.DNSNames, host) || leaf.VerifyHostname(host) == nil
+	}) ||
+		slices.ContainsFunc(leaf.URIs, func(u *url.URL) bool { return slices.Contains(p.URIs, u.String()) }) {
+		return nil
+	}
+	return errors.New("the certificate has none of the subjectAltNames of the BackendTLSPolicy")
+}
