@@ -153,10 +153,11 @@ func (s *Server) writeSlices(ctx context.Context, g *route.Gateway, ports map[po
 		want, have := s.describeSlice(g, svc, a, ports), s.findSlice(g, s.cfg.Kit.Peer, a)
 		want.Endpoints[0].Conditions.Ready = new(ready && len(want.Ports) > 0)
 		var err error
-		switch {
-		case have == nil:
+		if have == nil {
 			_, err = client.Create(ctx, want, metav1.CreateOptions{FieldManager: ingressclass.Manager})
-		case !isUpToDate(have, want):
+		}
+		// The informer may not show our last write yet. A peer that stops cannot wait for it.
+		if apierrors.IsAlreadyExists(err) || have != nil && (!ready || !isUpToDate(have, want)) {
 			_, err = client.Update(ctx, want, metav1.UpdateOptions{FieldManager: ingressclass.Manager})
 		}
 		if err != nil {

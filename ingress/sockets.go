@@ -62,6 +62,7 @@ func (s *Server) openStreams(ctx context.Context, sock *socket) error {
 		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.handler.serveRequest(w, r, sock.port.Load()) }),
 		BaseContext:       func(net.Listener) context.Context { return ctx }, // it ends WebSockets, which Shutdown does not know
 		ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, Protocols: &http.Protocols{},
+		HTTP2:    &http.HTTP2Config{MaxReadFrameSize: 16 << 10}, // else any client has a buffer of 1 MiB
 		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
 	srv.Protocols.SetHTTP1(true)

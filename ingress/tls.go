@@ -24,6 +24,7 @@ type greeting struct {
 	listener *route.Listener // nil: not known yet
 	host     string          // as the client names it
 	kept     []byte
+	mute     bool // Write drops the alert with which our own handshake ends
 	replays  bool // Read returns what is kept first
 }
 
@@ -41,10 +42,9 @@ func (g *greeting) Read(p []byte) (int, error) {
 	return n, err // callers look for the end of data
 }
 
-// Write implements net.Conn. It drops the alert with which our own handshake ends, where the client's
-// goes on with a pod.
+// Write implements net.Conn.
 func (g *greeting) Write(p []byte) (int, error) {
-	if g.isPassthrough() && !g.replays {
+	if g.mute {
 		return len(p), nil
 	}
 	return g.Conn.Write(p) // likewise
@@ -52,10 +52,6 @@ func (g *greeting) Write(p []byte) (int, error) {
 
 // CloseWrite passes on the end of data.
 func (g *greeting) CloseWrite() error { return duplex.CloseWrite(g.Conn) }
-
-func (g *greeting) isPassthrough() bool {
-	return g.listener != nil && g.listener.Protocol == route.Passthrough
-}
 
 // serveTLS gives a connection to the listener whose host the client names.
 func (s *Server) serveTLS(ctx context.Context, g *greeting, config *tls.Config, requests *handOver) {
@@ -65,11 +61,11 @@ func (s *Server) serveTLS(ctx context.Context, g *greeting, config *tls.Config, 
 	cancel()
 	switch {
 	case errors.Is(err, errPassthrough):
-		g.replays = true
+		g.mute, g.replays = false, true
 		s.backends.relay(ctx, g, g.listener, g.host)
 	case err != nil:
 		s.log.DebugContext(ctx, "handshake failed", "client", g.RemoteAddr(), "host", g.host, "err", err)
-		_ = g.Close() // it has been told
+		_ = g.Close() // nothing is lost
 	case g.listener.Protocol == route.TLS:
 		s.backends.relay(ctx, conn, g.listener, g.host)
 	default:
@@ -83,9 +79,11 @@ func (s *Server) chooseTLS(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	g.host = hello.ServerName
 	l := g.port.FindListener(g.host)
 	if l == nil || l.Closed {
+		g.mute = true // the Gateway API wants the connection closed, no more
 		return nil, errNoListener
 	}
-	if g.listener = l; g.isPassthrough() {
+	if g.listener = l; l.Protocol == route.Passthrough {
+		g.mute = true
 		return nil, errPassthrough
 	}
 	g.kept = nil

@@ -11,6 +11,7 @@ packages=(
 	gcc libc6-dev       # runc joins namespaces in C; pause is C
 	libseccomp-dev      # runc, for the RuntimeDefault profile
 	busybox-static      # the client of examples/hello
+	curl                # a client outside of the lab
 	iproute2 nftables   # tests compare with what ip and nft print
 	util-linux          # tests enter namespaces with nsenter
 	xfsprogs            # volumes with xfs, and copies that share their blocks

@@ -36,16 +36,20 @@ func (t *translator) addListeners(p *parent, specs []gatewayv1.Listener) {
 	for _, spec := range specs {
 		p.listeners = append(p.listeners, t.readListener(p, spec))
 	}
-	earlier := slices.Clip(p.gateway.claims)
+	var rivals []*listener // those that no earlier parent is in the way of
 	for _, l := range p.listeners {
 		if l.out.Protocol == "" {
 			continue
 		}
-		lost := findConflict(l, earlier)
-		l.conflict = cmp.Or(lost, findConflict(l, p.listeners))
+		if l.conflict = findConflict(l, p.gateway.claims); l.conflict == nil {
+			rivals = append(rivals, l)
+		}
+	}
+	for _, l := range rivals {
+		l.conflict = findConflict(l, rivals)
 		l.out.Closed = !l.isServed()
 		// One that is closed keeps its clients from a listener with a wildcard, which may ask less of them.
-		if lost == nil && (l.conflict == nil || l.conflict.reason == string(gatewayv1.ListenerReasonHostnameConflict) && !slices.ContainsFunc(p.listeners, l.differsInProtocol)) {
+		if !slices.ContainsFunc(rivals, l.differsInProtocol) {
 			p.gateway.claims = append(p.gateway.claims, l)
 		}
 	}

@@ -51,7 +51,11 @@ func TestGRPCInterop(t *testing.T) {
 }
 
 // knownFailures are the cases of h2spec that Go's own server of HTTP/2 does not pass.
-var knownFailures = []string{}
+var knownFailures = []string{
+	"Sends multiple values of SETTINGS_INITIAL_WINDOW_SIZE",                                        // it ends the connection
+	"Sends a HEADERS frame that contains the connection-specific header field",                     // it answers 400, and resets no stream
+	`Sends a HEADERS frame that contains the TE header field with any value other than "trailers"`, // likewise
+}
 
 func TestH2Spec(t *testing.T) {
 	deployBackend(t)

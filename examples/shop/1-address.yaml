@@ -1,0 +1,29 @@
+# A shop: two services behind one Ingress, at an address that moves when its machine dies.
+#
+#   kubectl apply -f examples/shop
+#   openssl req -x509 -newkey rsa:2048 -nodes -keyout shop.key -out shop.crt \
+#     -subj /CN=shop.example -addext subjectAltName=DNS:shop.example
+#   kubectl -n shop create secret tls shop --cert shop.crt --key shop.key
+#   curl --cacert shop.crt --resolve shop.example:443:198.18.0.210 https://shop.example/reservation/7
+#
+# The address is of the lab's network. On real machines name a free one of theirs.
+apiVersion: mesh.skein.dev/v1alpha1
+kind: AddressPool
+metadata:
+  name: shop
+spec:
+  addresses: [198.18.0.210]
+  autoAssign: false
+---
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata:
+  name: shop
+  annotations: { mesh.skein.dev/address-pool: shop }
+spec:
+  controller: skein.dev/ingress
+---
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: shop

@@ -1,0 +1,114 @@
+package e2e_test
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"k8s.io/client-go/util/cert"
+)
+
+const shopAddress = "198.18.0.210"
+
+// curlOutside runs curl on a machine outside of the cluster, and wants an answer that begins with want.
+func curlOutside(want string, args ...string) error {
+	out, err := exec.Command("nsenter", append([]string{"--net=" + fabric(), "curl", "--silent", "--show-error", "--noproxy", "*", "--connect-timeout", "0.5", "--max-time", "5"}, args...)...).CombinedOutput()
+	if err != nil || !strings.HasPrefix(string(out), want) {
+		return errors.Join(err, fmt.Errorf("the answer is %q, want %s...", out, want))
+	}
+	return nil
+}
+
+const shopGateway = `
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: side, namespace: shop}
+spec: {gatewayClassName: skein, listeners: [{name: http, port: 8088, protocol: HTTP}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: catalog, namespace: shop}
+spec: {parentRefs: [{name: side}], rules: [{backendRefs: [{name: catalog, port: 80}]}]}
+`
+
+func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
+	healthy(t)
+	dir := t.TempDir()
+	certFile, keyFile := filepath.Join(dir, "crt"), filepath.Join(dir, "key")
+	chain, key, err := cert.GenerateSelfSignedCertKey("shop.example", nil, nil)
+	if err := errors.Join(err, os.WriteFile(certFile, chain, 0o600), os.WriteFile(keyFile, key, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	kubectl(t, "apply", "-f", "../../examples/shop")
+	t.Cleanup(func() { kubectl(t, "delete", "-f", "../../examples/shop", "--ignore-not-found", "--timeout=90s") })
+	kubectl(t, "-n", "shop", "create", "secret", "tls", "shop", "--cert", certFile, "--key", keyFile)
+	kubectl(t, "-n", "shop", "rollout", "status", "deployment", "--timeout=90s")
+	kubectl(t, "-n", "shop", "wait", "--for=jsonpath={.status.loadBalancer.ingress[0].ip}="+shopAddress, "ingress/shop", "--timeout=60s")
+	askShop := func(path, want string) error {
+		return curlOutside(want, "--cacert", certFile, "--resolve", "shop.example:443:"+shopAddress, "https://shop.example"+path)
+	}
+	askBoth := func() error { return errors.Join(askShop("/", "catalog-"), askShop("/reservation/7", "reservation-")) }
+	eventually(t, "answers of both services", 30*time.Second, askBoth)
+
+	t.Run("the policy shuts out the third pod", func(t *testing.T) {
+		kubectl(t, "-n", "shop", "wait", "--for=condition=Ready", "pod/intruder", "--timeout=60s")
+		out := kubectl(t, "-n", "shop", "exec", "intruder", "--", "sh", "-c", "timeout 1 wget -qO- http://catalog; echo status $?")
+		if !strings.Contains(out, "status 143") { // ended by timeout
+			t.Errorf("the intruder has got %q", out)
+		}
+	})
+
+	t.Run("a Gateway on the machines' addresses", func(t *testing.T) {
+		installGatewayAPI(t, "gatewayclasses", "gateways", "httproutes")
+		file := filepath.Join(dir, "gateway.yaml")
+		if err := os.WriteFile(file, []byte(shopGateway), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the new kinds are known to kubectl", 30*time.Second, func() error { _, err := trySkein("kubectl", "apply", "-f", file); return err })
+		eventually(t, "answers at the Gateway's three addresses", time.Minute, func() (err error) {
+			all := strings.Fields(kubectl(t, "-n", "shop", "get", "gateway", "side", "-o", "jsonpath={.status.addresses[*].value}"))
+			if len(all) != len(peers) {
+				return fmt.Errorf("it has %v", all)
+			}
+			for _, a := range all {
+				err = errors.Join(err, curlOutside("catalog-", "http://"+a+":8088"))
+			}
+			return err
+		})
+	})
+
+	t.Run("also when the announcing peer is lost", func(t *testing.T) {
+		skipUnlessNightly(t)
+		lost := answerer(t, netip.MustParseAddr(shopAddress))
+		began := time.Now()
+		skein(t, "lab", "cut", lost) // else its kernel would go on without it
+		skein(t, "lab", "kill", lost)
+		t.Cleanup(func() {
+			skein(t, "lab", "heal")
+			restart(t, lost)
+		})
+		eventually(t, "answers after the loss of "+lost, 40*time.Second, askBoth)
+		t.Logf("the shop answers again %v after %s was lost", time.Since(began), lost)
+	})
+}
+
+// installGatewayAPI installs the definitions of some resources until the test ends.
+func installGatewayAPI(t *testing.T, resources ...string) {
+	t.Helper()
+	module, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "sigs.k8s.io/gateway-api").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var files []string
+	for _, r := range resources {
+		files = append(files, "--filename="+filepath.Join(strings.TrimSpace(string(module)), "config", "crd", "standard", "gateway.networking.k8s.io_"+r+".yaml"))
+	}
+	kubectl(t, append([]string{"create"}, files...)...)
+	t.Cleanup(func() { kubectl(t, append([]string{"delete", "--timeout=90s"}, files...)...) })
+}
