@@ -198,6 +198,9 @@ func (c *Config) Complete() error {
 		}
 		*dir = abs
 	}
+	if err := checkAccessLog(c.AccessLog); err != nil {
+		return err
+	}
 	if len(c.Addresses) == 0 {
 		addrs, err := findAddresses()
 		if err != nil {

@@ -10,17 +10,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/sleep"
 )
-
-// diskFailsTaint keeps new pods off a peer that cannot write its log: its replica stands still,
-// so its kubelet would never hear of them. The pods that it has run on.
-const diskFailsTaint = "mesh.skein.dev/disk-fails"
 
 // diskCheck is the period in which the store's leader compares that taint with what it knows.
 const diskCheck = 5 * time.Second
 
-// taintFailingDisks keeps diskFailsTaint true while this peer leads the store, until ctx ends.
+// taintFailingDisks keeps member.DiskFailsTaint true while this peer leads the store, until ctx ends.
 // The peers concerned cannot write it themselves.
 func (p *peer) taintFailingDisks(ctx context.Context) error {
 	nodes := p.informers.Core().V1().Nodes().Lister()
@@ -42,13 +39,13 @@ func (p *peer) taintFailingDisks(ctx context.Context) error {
 
 // withDiskTaint returns a copy of the node with or without the taint, or the node itself if it is so.
 func withDiskTaint(node *corev1.Node, want bool) *corev1.Node {
-	isOurs := func(t corev1.Taint) bool { return t.Key == diskFailsTaint }
+	isOurs := func(t corev1.Taint) bool { return t.Key == member.DiskFailsTaint }
 	if slices.ContainsFunc(node.Spec.Taints, isOurs) == want {
 		return node
 	}
 	node = node.DeepCopy()
 	if node.Spec.Taints = slices.DeleteFunc(node.Spec.Taints, isOurs); want {
-		node.Spec.Taints = append(node.Spec.Taints, corev1.Taint{Key: diskFailsTaint, Effect: corev1.TaintEffectNoSchedule})
+		node.Spec.Taints = append(node.Spec.Taints, corev1.Taint{Key: member.DiskFailsTaint, Effect: corev1.TaintEffectNoSchedule})
 	}
 	return node
 }

@@ -3,8 +3,8 @@ package daemon
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/netip"
+	"os"
 	"slices"
 
 	"gopkg.in/natefinch/lumberjack.v2"
@@ -13,6 +13,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/ingress"
 	"skein.dev/skein/link"
+	"skein.dev/skein/link/stage"
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/proxy"
 )
@@ -28,7 +29,7 @@ func (p *peer) makeIngress(ctx context.Context) error {
 	}
 	c := ingress.Config{
 		Kit: kit, Definitions: p.api.Definitions(), View: p.pool, IsInside: p.isInside, Domain: p.ClusterDomain,
-		Metrics: p.ingressMetrics, Limit: link.NewClients(maxVisitors, maxVisitors).Limit,
+		Metrics: p.ingressMetrics, Limit: link.NewClients(maxVisitors, maxVisitors).Limit, Admit: stage.New(maxVisitors).Enter,
 	}
 	for _, a := range p.Addresses {
 		if !slices.ContainsFunc(c.Addresses, func(b netip.Addr) bool { return a.Is4() == b.Is4() }) {
@@ -39,22 +40,20 @@ func (p *peer) makeIngress(ctx context.Context) error {
 		return fmt.Errorf("make client for gateways: %w", err)
 	}
 	if p.AccessLog != "" {
-		if c.AccessLog, err = openAccessLog(ctx, p.AccessLog); err != nil {
-			return err
-		}
+		log := &lumberjack.Logger{Filename: p.AccessLog, MaxSize: 100, MaxBackups: 3} // in MiB; the first line opens it
+		context.AfterFunc(ctx, func() { _ = log.Close() })
+		c.AccessLog = log
 	}
 	p.ingress, err = ingress.New(c)
 	return err
 }
 
-// openAccessLog returns a log that is rotated at 100 MiB, keeps three old files and is closed when ctx ends.
-func openAccessLog(ctx context.Context, path string) (io.Writer, error) {
-	log := &lumberjack.Logger{Filename: path, MaxSize: 100, MaxBackups: 3}
-	if _, err := log.Write(nil); err != nil { // opens it: a wrong path is told at the start
-		return nil, fmt.Errorf("access-log: %w", err)
+// checkAccessLog refuses what is no plain file: rotation would rename it, /dev/stdout too.
+func checkAccessLog(path string) error {
+	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
+		return fmt.Errorf("access-log %s: must be a plain file, which can be rotated", path)
 	}
-	context.AfterFunc(ctx, func() { _ = log.Close() })
-	return log, nil
+	return nil
 }
 
 // isInside reports whether an address is a pod's, a Service's or a machine's. Of this machine it
@@ -66,8 +65,8 @@ func (p *peer) isInside(a netip.Addr) bool {
 		slices.ContainsFunc(p.pool.Peers(), func(m member.Peer) bool { return slices.Contains(m.Addresses, a) })
 }
 
-// maxVisitors bounds the connections from outside to a machine's ingress. One more ends the oldest
-// of the address that has most. They cost the daemon up to 50 KiB each.
+// maxVisitors bounds the connections from outside to a machine's ingress, and again their requests of
+// HTTP/2. One more ends the oldest of the address that has most. They cost the daemon up to 50 KiB each.
 const maxVisitors = 8192
 
 // listForeignListeners returns the ports on which programs of the machine listen, without those

@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -24,7 +25,7 @@ import (
 type doorkeeper struct {
 	secrets corelisters.SecretLister
 
-	comparing sync.Mutex // held while a password is compared, which is made to be slow: one at a time
+	comparing chan struct{} // has a value while a password is compared, which is made to be slow: one at a time
 
 	mu    sync.Mutex // guards the field below
 	known map[string]*userList
@@ -34,7 +35,8 @@ type doorkeeper struct {
 type userList struct {
 	version string
 	users   *htpasswd.File
-	passed  sync.Map // has the SHA-256 of names with passwords that were right
+	next    chan struct{} // has a value while one of its passwords waits or is compared: Secrets take turns
+	passed  sync.Map      // has the SHA-256 of names with passwords that were right
 }
 
 // letIn reports whether the request may pass. If not it has been answered.
@@ -57,7 +59,7 @@ func (k *doorkeeper) letIn(w http.ResponseWriter, r *http.Request, a route.Acces
 	}
 	name, password, asked := r.BasicAuth()
 	if asked {
-		if asked, err = k.checkPassword(secret, a.UsersAreKeys, name, password); err != nil {
+		if asked, err = k.checkPassword(r.Context(), secret, a.UsersAreKeys, name, password); err != nil {
 			http.Error(w, "the Ingress lets nobody in: "+err.Error(), http.StatusServiceUnavailable)
 			return false
 		}
@@ -77,7 +79,7 @@ const (
 	maxSHARounds  = 1_000_000
 )
 
-func (k *doorkeeper) checkPassword(secret *corev1.Secret, usersAreKeys bool, name, password string) (bool, error) {
+func (k *doorkeeper) checkPassword(ctx context.Context, secret *corev1.Secret, usersAreKeys bool, name, password string) (bool, error) {
 	list, err := k.findUsers(secret, usersAreKeys)
 	if err != nil || len(password) > maxPassword {
 		return false, err
@@ -86,8 +88,14 @@ func (k *doorkeeper) checkPassword(secret *corev1.Secret, usersAreKeys bool, nam
 	if _, ok := list.passed.Load(sum); ok {
 		return true, nil
 	}
-	k.comparing.Lock()
-	defer k.comparing.Unlock()
+	for _, turn := range []chan struct{}{list.next, k.comparing} {
+		select {
+		case turn <- struct{}{}:
+			defer func() { <-turn }()
+		case <-ctx.Done():
+			return false, nil // the client has gone
+		}
+	}
 	if !list.users.Match(name, password) {
 		return false, nil
 	}
@@ -110,7 +118,7 @@ func (k *doorkeeper) findUsers(secret *corev1.Secret, usersAreKeys bool) (*userL
 	if k.known == nil {
 		k.known = map[string]*userList{}
 	}
-	k.known[key] = &userList{version: secret.ResourceVersion, users: users}
+	k.known[key] = &userList{next: make(chan struct{}, 1), version: secret.ResourceVersion, users: users}
 	return k.known[key], nil
 }
 

@@ -2,8 +2,13 @@ package ingress
 
 import (
 	"cmp"
+	"context"
+	"errors"
+	"io"
 	"log/slog"
 	"net/http"
+	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -52,3 +57,41 @@ func (h *handler) logRequest(w *recorder, r *http.Request, c *call, began time.T
 
 // clip bounds what a client has written, so that one request cannot push all others out of the log.
 func clip(text string) string { return text[:min(len(text), 1024)] }
+
+// maxLines is how many lines wait for the access log's disk.
+const maxLines = 4096
+
+// lineQueue is the access log to those who write it. It never waits: a disk that hangs or is full costs
+// lines, and no request.
+type lineQueue struct {
+	lines   chan []byte
+	dropped atomic.Bool
+}
+
+// Write implements io.Writer.
+func (q *lineQueue) Write(line []byte) (int, error) {
+	select {
+	case q.lines <- slices.Clone(line):
+	default:
+		q.dropped.Store(true)
+	}
+	return len(line), nil
+}
+
+// writeLines writes to the log until ctx ends, and warns now and then while lines are lost.
+func (q *lineQueue) writeLines(ctx context.Context, to io.Writer, log *slog.Logger) {
+	var warned notes
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case line := <-q.lines:
+			_, err := to.Write(line)
+			if (q.dropped.Swap(false) || err != nil) && warned.isDue("", time.Now()) {
+				log.WarnContext(ctx, "lines of the access log are lost", "err", cmp.Or(err, errSlowDisk))
+			}
+		}
+	}
+}
+
+var errSlowDisk = errors.New("its disk is too slow")

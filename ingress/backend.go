@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -40,19 +39,18 @@ type backends struct {
 	pods     *way
 	outside  *way // for Services of type ExternalName
 	tell     tellFunc
-	log      *slog.Logger
 }
 
 // tellFunc tells the owner of a call's rule, by an event, what became of it.
 type tellFunc func(c *call, reason, note string)
 
-func newBackends(services serviceSource, isInside func(netip.Addr) bool, tell tellFunc, log *slog.Logger) *backends {
+func newBackends(services serviceSource, isInside func(netip.Addr) bool, tell tellFunc) *backends {
 	dialer := net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second}
 	outside := dialer
 	outside.Control = func(_, address string, _ syscall.RawConn) error {
 		return checkOutside(address, func(a netip.Addr) bool { return isInside(a) || services.hasAddress(a) })
 	}
-	return &backends{services: services, mirrors: newMirrors(), pods: newWay(&dialer), outside: newWay(&outside), tell: tell, log: log}
+	return &backends{services: services, mirrors: newMirrors(), pods: newWay(&dialer), outside: newWay(&outside), tell: tell}
 }
 
 // RoundTrip implements http.RoundTripper for requests whose context has their call. The proxy
@@ -120,7 +118,7 @@ func (b *backends) tryEndpoints(ctx context.Context, c *call, network string, pr
 			b.tellSilent(c, at)
 		}
 	}
-	for _, refused := range []error{errInside, errIsolated} {
+	for _, refused := range []error{errInside, errIsolated, errDatagrams, errLent} {
 		if errors.Is(err, refused) {
 			b.tell(c, "ExternalNameRefused", fmt.Sprintf("Service %s is of type ExternalName: %v", c.backend.Service.Name, refused))
 		}
@@ -213,11 +211,8 @@ func readProtocol(port *corev1.ServicePort) string {
 	return ""
 }
 
-// findSlicePort returns the number of the port with that name; 0 if there is none, or no slice.
+// findSlicePort returns the number of the port with that name; 0 if there is none.
 func findSlicePort(s *discoveryv1.EndpointSlice, name string) int {
-	if s == nil {
-		return 0
-	}
 	for _, p := range s.Ports {
 		if p.Port != nil && (p.Name == nil && name == "" || p.Name != nil && *p.Name == name) {
 			return int(*p.Port)

@@ -3,9 +3,11 @@ package ingress
 import (
 	"cmp"
 	"crypto/tls"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
@@ -29,7 +31,7 @@ type certificates struct {
 
 type parsedSecret struct {
 	version string
-	cert    *tls.Certificate
+	parse   func() (*tls.Certificate, error)
 }
 
 // presentCertificate returns the certificate for the host that a client of Ingresses names.
@@ -66,18 +68,34 @@ func (c *certificates) hasCertificate(table *route.Table, host string) bool {
 func (c *certificates) readSecret(name types.NamespacedName) (*tls.Certificate, error) {
 	secret, err := c.secrets.Secrets(name.Namespace).Get(name.Name)
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	if err != nil {
 		delete(c.known, name)
+		c.mu.Unlock()
 		return nil, errNoSecret
 	}
-	if p, ok := c.known[name]; ok && p.version == secret.ResourceVersion {
-		return p.cert, nil
+	p, ok := c.known[name]
+	if !ok || p.version != secret.ResourceVersion {
+		chain, key := secret.Data[corev1.TLSCertKey], secret.Data[corev1.TLSPrivateKeyKey]
+		p = parsedSecret{secret.ResourceVersion, sync.OnceValues(func() (*tls.Certificate, error) { return parsePair(chain, key) })}
+		c.known[name] = p
 	}
-	cert, err := tls.X509KeyPair(secret.Data[corev1.TLSCertKey], secret.Data[corev1.TLSPrivateKeyKey])
+	c.mu.Unlock()
+	return p.parse() // those who want other Secrets do not wait for it
+}
+
+// maxKey bounds the bytes of a private key; one of RSA with 4096 bits has 2,400. To check a made-up one
+// that fills a Secret would take days.
+const maxKey = 2500
+
+func parsePair(chain, key []byte) (*tls.Certificate, error) {
+	for block, rest := pem.Decode(key); block != nil; block, rest = pem.Decode(rest) {
+		if strings.HasSuffix(block.Type, "PRIVATE KEY") && len(block.Bytes) > maxKey {
+			return nil, errors.New("its key is larger than one of RSA with 4096 bits")
+		}
+	}
+	cert, err := tls.X509KeyPair(chain, key)
 	if err != nil {
 		return nil, fmt.Errorf("read certificate: %w", err)
 	}
-	c.known[name] = parsedSecret{secret.ResourceVersion, &cert}
 	return &cert, nil
 }

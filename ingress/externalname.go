@@ -22,8 +22,10 @@ import (
 // would reach what listens for it alone, and pass the NetworkPolicies of others. So one leads out
 // of the cluster, or to pods that any pod of its namespace could ask as well.
 var (
-	errInside   = errors.New("it may name a Service in full, as web.shop.svc.cluster.local, or lead out of the cluster: to no address of a pod, a Service or a machine")
-	errIsolated = errors.New("of another namespace's Service it leads to pods alone that no NetworkPolicy isolates and that are not on their machine's own network. Make the Ingress in that namespace")
+	errInside    = errors.New("it may name a Service in full, as web.shop.svc.cluster.local, or lead out of the cluster: to no address of a pod, a Service or a machine")
+	errIsolated  = errors.New("of another namespace's Service it leads to pods alone that no NetworkPolicy isolates and that are not on their machine's own network. Make the Ingress in that namespace")
+	errDatagrams = errors.New("no UDPRoute leads to one: machines trust some datagrams for coming from a peer")
+	errLent      = errors.New("the client certificate of a Gateway is shown to one only if it is of the Gateway's namespace")
 )
 
 // checkOutside is asked about the address that is connected to, whatever DNS has said before.
@@ -60,6 +62,12 @@ func (s serviceSource) findEndpoints(b *route.Backend, network string) (all []en
 	}
 	if svc.Spec.Type != corev1.ServiceTypeExternalName {
 		return s.listEndpoints(svc, b.Port, network), false, nil
+	}
+	switch {
+	case network == "udp":
+		return nil, false, errDatagrams
+	case b.TLS != nil && b.TLS.Lent:
+		return nil, false, errLent
 	}
 	name, inside := strings.CutSuffix(strings.ToLower(strings.TrimSuffix(svc.Spec.ExternalName, ".")), "."+s.domain)
 	if !inside {

@@ -167,6 +167,7 @@ HTTPRoute ns/r: {parentRefs: [{name: gw}], rules: [{matches: [{path: {value: /ol
 	if got := send(t, at, "http://shop.example/old/x?token=secret", ""); got != "inner/new/x body" { // although the mirror never answers
 		t.Errorf("the pod was asked %q", got)
 	}
+	eventually(t, func() error { return wantEqual("copies that the mirror has got", len(copies), 1) })
 	if got := <-copies; got != "/new/x body [one]" {
 		t.Errorf("the mirror was asked %q", got)
 	}
@@ -235,12 +236,7 @@ func TestAStatusWaitsForAPeerThatLacksTheRulesButNotForEver(t *testing.T) {
 	m := newMesh(t, []member.Name{"n1", "n2"}, plainGateway, newPods("web", startPod(t))...)
 	began := time.Now()
 	m.startPeer(t, "n1") // n2 is alive, and never confirms
-	eventually(t, func() error {
-		if got := m.readStatus(t, "httproutes", "r"); !strings.Contains(got, "reason:Accepted") {
-			return fmt.Errorf("the route's status is %s", got)
-		}
-		return nil
-	})
+	m.showsStatus(t, "httproutes", "r", "reason:Accepted")
 	if took := time.Since(began); took < 5*time.Second { // a slow machine makes it only longer
 		t.Errorf("the route was accepted after %v", took)
 	}

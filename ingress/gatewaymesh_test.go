@@ -38,6 +38,7 @@ type mesh struct {
 	client  *fake.Clientset
 	dynamic *dynamicfake.FakeDynamicClient
 	view    *membertest.View
+	admit   func(net.Conn) func() // may be nil
 
 	mu        sync.Mutex        // guards the fields below
 	ports     map[string]string // by "peer:port"
@@ -52,7 +53,10 @@ func newMesh(t *testing.T, peers []member.Name, text string, objects ...runtime.
 		lists[gatewayv1.SchemeGroupVersion.WithResource(resource)] = resource + "List"
 	}
 	for _, name := range peers {
-		objects = append(objects, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: string(name)}})
+		objects = append(objects, &corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: string(name)},
+			Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
+		})
 	}
 	m := &mesh{
 		client: fake.NewClientset(objects...), dynamic: dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists),
@@ -106,7 +110,7 @@ func (m *mesh) startPeer(t *testing.T, name member.Name) (stop func()) {
 	factory, definitions := informers.NewSharedInformerFactory(m.client, 0), newDefinitions()
 	s, err := ingress.New(ingress.Config{
 		Kit: component.Kit{Peer: name, Informers: factory, Client: m.client}, View: m.view, Definitions: definitions, Dynamic: m.dynamic,
-		Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, IsInside: func(netip.Addr) bool { return false }, AccessLog: m,
+		Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, IsInside: func(netip.Addr) bool { return false }, AccessLog: m, Admit: m.admit,
 		Listen: func(ctx context.Context, port int) (net.Listener, error) {
 			l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
 			if err == nil {

@@ -6,22 +6,29 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"syscall"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
+	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/ingress/route"
 )
 
-// The ports of machines to which the Services of Gateways lead. They lie below node ports, and
-// below those that the kernel gives to connections.
 const (
-	firstGatewayPort = 29000
-	gatewayPorts     = 1000
+	firstGatewayPort = ingressclass.FirstGatewayPort
+	gatewayPorts     = ingressclass.LastGatewayPort - firstGatewayPort + 1
+	// maxOfNamespace bounds the ports of one namespace's Gateways, so that some are left for others.
+	maxOfNamespace = 128
 )
 
-var errNoPort = fmt.Errorf("all of the machine's ports from %d to %d are taken", firstGatewayPort, firstGatewayPort+gatewayPorts-1)
+var (
+	errNoPort  = fmt.Errorf("all of the machine's ports from %d to %d are taken", firstGatewayPort, ingressclass.LastGatewayPort)
+	errTooMany = fmt.Errorf("the Gateways of a namespace may have %d ports", maxOfNamespace)
+)
 
 // portKey names a port of a Gateway.
 type portKey struct {
@@ -47,27 +54,34 @@ func describePort(p *route.Port) (string, corev1.Protocol) {
 	return fmt.Sprintf("%s-%d", strings.ToLower(string(protocol)), p.Number), protocol
 }
 
-// programGateways gives each port of the Gateways a socket, and closes those that are left. It returns
-// their numbers, and whether all have one.
+// programGateways gives a socket to each port of the Gateways that have their Service, and closes those
+// that are left. It returns their numbers, and whether all have one.
 func (s *Server) programGateways(ctx context.Context, all []*route.Gateway) (numbers map[portKey]int, complete bool) {
 	numbers, complete = map[portKey]int{}, true
-	var listed map[int][]portKey // read when it is needed
+	listed := sync.OnceValue(func() map[int][]portKey { return s.listOwnPorts(all) })
+	counts := map[string]int{} // by namespace
 	for _, g := range all {
 		for _, p := range g.Ports {
 			key := newPortKey(g, p)
-			if s.sockets[key] == nil {
-				if listed == nil {
-					listed = s.listOwnPorts(all)
+			var err error
+			switch sock := s.sockets[key]; {
+			case sock != nil:
+				sock.port.Store(p)
+			case s.findService(g) == nil: // a quota may refuse it
+				continue
+			case counts[g.Service.Namespace] >= maxOfNamespace:
+				err = errTooMany
+			default:
+				if sock, err = s.openGatewaySocket(ctx, key, p, listed()); err == nil {
+					s.sockets[key] = sock
 				}
-				sock, err := s.openGatewaySocket(ctx, key, p, listed)
-				if err != nil {
-					s.tell(&g.Owner, "PortTaken", fmt.Sprintf("Port %d is not served: %v", p.Number, err))
-					complete = false
-					continue
-				}
-				s.sockets[key] = sock
 			}
-			s.sockets[key].port.Store(p)
+			if err != nil {
+				s.tell(&g.Owner, "PortTaken", fmt.Sprintf("Port %d is not served: %v", p.Number, err))
+				complete = false
+				continue
+			}
+			counts[g.Service.Namespace]++
 			numbers[key] = s.sockets[key].number
 		}
 	}
@@ -81,15 +95,24 @@ func (s *Server) programGateways(ctx context.Context, all []*route.Gateway) (num
 }
 
 // listOwnPorts returns, by ports of this machine, which ports of Gateways its EndpointSlices lead there.
+// The zero key stands for one of a Service that has outlived its Gateway.
 func (s *Server) listOwnPorts(all []*route.Gateway) map[int][]portKey {
-	listed := map[int][]portKey{}
+	keys := map[[3]string]portKey{} // by namespace, Service and the port's name
 	for _, g := range all {
-		slice := s.findSlice(g, s.cfg.Kit.Peer, s.cfg.Addresses[0])
 		for _, p := range g.Ports {
 			name, _ := describePort(p)
-			if number := findSlicePort(slice, name); number != 0 {
-				listed[number] = append(listed[number], newPortKey(g, p))
-			}
+			keys[[3]string{g.Service.Namespace, g.Service.Name, name}] = newPortKey(g, p)
+		}
+	}
+	listed := map[int][]portKey{}
+	for _, obj := range s.slices.List() {
+		slice, ok := obj.(*discoveryv1.EndpointSlice)
+		if !ok || findPeer(slice) != s.cfg.Kit.Peer || slice.AddressType != readAddressType(s.cfg.Addresses[0]) {
+			continue
+		}
+		for _, p := range slice.Ports {
+			number := int(ptr.Deref(p.Port, 0))
+			listed[number] = append(listed[number], keys[[3]string{slice.Namespace, slice.Labels[discoveryv1.LabelServiceName], ptr.Deref(p.Name, "")}])
 		}
 	}
 	return listed

@@ -28,13 +28,15 @@ type handler struct {
 	certs     *certificates
 	metrics   *Metrics
 	accessLog *slog.Logger // nil: there is none
+	lines     *lineQueue   // of accessLog
 	log       *slog.Logger
 }
 
 func newHandler(to *backends, certs *certificates, c Config) *handler {
-	h := &handler{services: to.services, door: doorkeeper{secrets: certs.secrets}, certs: certs, metrics: c.Metrics, log: c.Kit.Log}
+	h := &handler{services: to.services, door: doorkeeper{secrets: certs.secrets, comparing: make(chan struct{}, 1)}, certs: certs, metrics: c.Metrics, log: c.Kit.Log}
 	if c.AccessLog != nil {
-		h.accessLog = slog.New(slog.NewJSONHandler(c.AccessLog, nil))
+		h.lines = &lineQueue{lines: make(chan []byte, maxLines)}
+		h.accessLog = slog.New(slog.NewJSONHandler(h.lines, nil))
 	}
 	h.proxy = &httputil.ReverseProxy{
 		Transport: to, Rewrite: rewriteRequest, ModifyResponse: rewriteAnswer, ErrorHandler: h.answerError, BufferPool: &buffers{},

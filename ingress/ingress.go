@@ -18,6 +18,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
@@ -62,6 +63,9 @@ type Config struct {
 	AccessLog io.Writer
 	// Limit bounds the connections that are accepted; nil means no bound.
 	Limit func(net.Listener) net.Listener
+	// Admit bounds, together, requests of HTTP/2 and connections that are passed on. To make room it
+	// closes the connection of one that has not left yet. nil means no bound.
+	Admit func(net.Conn) (leave func())
 	// Listen opens a TCP port, by default on all addresses of the machine, and ListenPacket a UDP port.
 	Listen       func(ctx context.Context, port int) (net.Listener, error)
 	ListenPacket func(ctx context.Context, at netip.AddrPort) (net.PacketConn, error)
@@ -117,6 +121,9 @@ func (c *Config) setDefaults() {
 			return (&net.ListenConfig{}).ListenPacket(ctx, "udp", at.String())
 		}
 	}
+	if c.Admit == nil {
+		c.Admit = func(net.Conn) func() { return func() {} }
+	}
 	if c.Metrics == nil {
 		c.Metrics = NewMetrics()
 	}
@@ -152,7 +159,7 @@ func New(c Config) (*Server, error) {
 		unread:  component.NewDirty[source](), unpublished: component.NewDirty[struct{}](),
 		sockets: map[portKey]*socket{}, told: map[string]string{},
 	}
-	s.backends = newBackends(s.serviceSource, c.IsInside, s.tellOfRequest, s.log)
+	s.backends = newBackends(s.serviceSource, c.IsInside, s.tellOfRequest)
 	s.handler = newHandler(s.backends, s.certs, c)
 	s.synced = []cache.InformerSynced{core.Secrets().Informer().HasSynced, networking.NetworkPolicies().Informer().HasSynced}
 	if c.Definitions != nil {
@@ -182,7 +189,13 @@ func (s *Server) addHandlers() error {
 		{networking.IngressClasses().Informer(), reread},
 		{core.Services().Informer(), cache.FilteringResourceEventHandler{FilterFunc: func(o any) bool { return ingressclass.TakesPorts(o) || isManaged(o) }, Handler: reread}},
 		{core.Pods().Informer(), cache.FilteringResourceEventHandler{FilterFunc: ingressclass.TakesPorts, Handler: reread}},
-		{core.Nodes().Informer(), cache.ResourceEventHandlerFuncs{AddFunc: republish, DeleteFunc: republish}},
+		{core.Nodes().Informer(), cache.ResourceEventHandlerFuncs{AddFunc: republish, DeleteFunc: republish, UpdateFunc: func(before, after any) {
+			if a, ok := before.(*corev1.Node); ok {
+				if b, ok := after.(*corev1.Node); ok && (component.IsReady(a) != component.IsReady(b) || hasFailingDisk(a) != hasFailingDisk(b)) {
+					republish(b)
+				}
+			}
+		}}},
 		{s.cfg.Kit.Informers.Discovery().V1().EndpointSlices().Informer(), cache.FilteringResourceEventHandler{FilterFunc: isManaged, Handler: onAnyEvent(republish)}},
 	} {
 		reg, err := h.AddEventHandler(h.ResourceEventHandler)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/ingress/gateway"
@@ -37,8 +39,8 @@ type served struct {
 	updates  []gateway.Update
 	// complete says that gateways has all; before, no Service is deleted.
 	complete bool
-	// classVersion is the version of the API in which the GatewayClass is to be made; empty: it need not.
-	classVersion string
+	// needsClass says that the GatewayClass of every mesh is to be made.
+	needsClass bool
 }
 
 // publishState writes to the API until ctx ends: this peer's EndpointSlices, and on the first of the
@@ -55,11 +57,10 @@ func (s *Server) publishState(ctx context.Context) {
 		s.unpublished.Take()
 		if state := s.served.Load(); state != nil {
 			waits, err := s.publishOnce(ctx, state, waiting)
-			switch {
-			case err != nil:
+			if err != nil {
 				s.log.DebugContext(ctx, "cannot write what Gateways need", "err", err, "retryAfter", pause)
 				again, pause = time.After(pause), min(2*pause, lastPause)
-			default:
+			} else {
 				pause = firstPause
 			}
 			if waits {
@@ -94,10 +95,10 @@ func (s *Server) publishOnce(ctx context.Context, state *served, waiting map[typ
 		clear(waiting)
 		return false, errors.Join(errs...)
 	} else if verified != nil && !verified() {
-		return len(state.gateways) > 0 || state.classVersion != "", errors.Join(errs...)
+		return len(state.gateways) > 0 || state.needsClass, errors.Join(errs...)
 	}
-	if state.classVersion != "" {
-		write(func(ctx context.Context) error { return s.createClass(ctx, state.classVersion) })
+	if state.needsClass {
+		write(s.createClass)
 	}
 	for _, g := range state.gateways {
 		write(func(ctx context.Context) error {
@@ -118,13 +119,30 @@ func (s *Server) publishOnce(ctx context.Context, state *served, waiting map[typ
 	return waits, errors.Join(errs...)
 }
 
-// listServingPeers returns, by name, the full peers whose daemon runs and that have a Node.
+// findServingNode returns the Node of a full peer if it is Ready, else nil.
+func (s *Server) findServingNode(name member.Name) *corev1.Node {
+	n, err := s.speaker.Nodes.Get(string(name))
+	if err != nil || !component.IsReady(n) {
+		return nil
+	}
+	if _, worker := n.Labels[member.WorkerLabel]; worker {
+		return nil
+	}
+	return n
+}
+
+func hasFailingDisk(n *corev1.Node) bool {
+	return slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == member.DiskFailsTaint })
+}
+
+// listServingPeers returns, by name, the full peers that follow changes: their daemon runs, and their
+// replica does not stand still for want of a disk.
 func (s *Server) listServingPeers() (out []member.Name) {
 	if s.cfg.View == nil {
 		return []member.Name{s.cfg.Kit.Peer}
 	}
 	for _, p := range s.cfg.View.Peers() {
-		if _, err := s.speaker.Nodes.Get(string(p.Name)); err == nil && p.State == member.Alive && !p.Worker {
+		if n := s.findServingNode(p.Name); n != nil && !hasFailingDisk(n) && p.State == member.Alive && !p.Worker {
 			out = append(out, p.Name)
 		}
 	}
@@ -170,9 +188,8 @@ func (s *Server) writeStatus(ctx context.Context, obj gateway.Object) (err error
 	return nil
 }
 
-func (s *Server) createClass(ctx context.Context, version string) error {
+func (s *Server) createClass(ctx context.Context) error {
 	resource := gatewayv1.SchemeGroupVersion.WithResource("gatewayclasses")
-	resource.Version = version
 	_, err := s.cfg.Dynamic.Resource(resource).Create(ctx, &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": resource.GroupVersion().String(), "kind": "GatewayClass", "metadata": map[string]any{"name": gateway.ClassName},
 		"spec": map[string]any{"controllerName": string(gateway.Controller)},

@@ -45,6 +45,9 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	helpers.Go(func() { s.backends.mirrors.sendCopies(ctx, s.backends) })
 	helpers.Go(func() { s.publishState(ctx) })
+	if s.cfg.AccessLog != nil { // it is not waited for: its disk may hang
+		go s.handler.lines.writeLines(ctx, s.cfg.AccessLog, s.log)
+	}
 	if s.cfg.Definitions != nil {
 		helpers.Go(func() {
 			if cache.WaitForCacheSync(ctx.Done(), s.cfg.Definitions.HasSynced) {
@@ -71,6 +74,7 @@ func (s *Server) followObjects(ctx context.Context, helpers *sync.WaitGroup) err
 			return nil
 		case <-s.unread.Wake():
 		case <-again:
+			again = nil
 			s.unread.Add(ingressSource)
 		}
 		began, unread := time.Now(), s.unread.Take()
@@ -90,7 +94,7 @@ func (s *Server) followObjects(ctx context.Context, helpers *sync.WaitGroup) err
 		state.gateways, state.updates = slices.Concat(ingresses.classes, gateways.gateways), slices.Concat(ingresses.updates, gateways.updates)
 		var open bool
 		state.ports, open = s.programGateways(ctx, state.gateways)
-		if again = nil; !open || s.refused != "" {
+		if again == nil && (!open || s.refused != "") {
 			again = time.After(retryAfter)
 		}
 		s.served.Store(&state)
@@ -113,10 +117,7 @@ func (s *Server) readGateways(kinds *gatewayKinds, to *served) error {
 	}
 	s.references.forgetReads()
 	plan := gateway.Translate(all, s.references, time.Now())
-	*to = served{gateways: plan.Gateways, updates: plan.Updates, complete: true}
-	if classes := kinds.watches["gatewayclasses"]; classes != nil && plan.NeedsClass {
-		to.classVersion = classes.version
-	}
+	*to = served{gateways: plan.Gateways, updates: plan.Updates, complete: true, needsClass: plan.NeedsClass && kinds.watches["gatewayclasses"] != nil}
 	s.backends.pods.keepTransports(plan.TLSKeys)
 	s.backends.outside.keepTransports(plan.TLSKeys)
 	return nil

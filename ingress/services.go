@@ -14,9 +14,11 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
 	applycorev1 "k8s.io/client-go/applyconfigurations/core/v1"
 	applymetav1 "k8s.io/client-go/applyconfigurations/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"skein.dev/skein/api/addresspool"
 	"skein.dev/skein/api/component"
@@ -52,11 +54,15 @@ func (s *Server) applyService(ctx context.Context, g *route.Gateway) error {
 	if len(g.Ports) == 0 {
 		return nil
 	}
-	if err == nil && !isOf(have, g) {
-		if !ingressclass.IsManaged(have) { // else it is of one that was deleted, and about to go
-			s.tell(&g.Owner, "ServiceNotMade", fmt.Sprintf("It needs a Service with the name %s, which another one has", g.Service))
-		}
+	switch {
+	case err != nil || isOf(have, g):
+	case !ingressclass.IsManaged(have):
+		s.tell(&g.Owner, "ServiceNotMade", fmt.Sprintf("It needs a Service with the name %s, which another one has", g.Service))
 		return nil
+	case metav1.GetControllerOfNoCopy(have) != nil: // it is of one that was deleted, and about to go
+		return nil
+	default: // an orphan is adopted, with its addresses
+		have = nil
 	}
 	want := describeService(g)
 	text, err := json.Marshal(want)
@@ -108,11 +114,38 @@ func (s *Server) deleteStaleServices(ctx context.Context, all []*route.Gateway) 
 		if metav1.GetControllerOfNoCopy(svc) == nil || svc.DeletionTimestamp != nil || slices.ContainsFunc(all, func(g *route.Gateway) bool { return isOf(svc, g) }) {
 			continue
 		}
-		if err := s.cfg.Kit.Client.CoreV1().Services(svc.Namespace).Delete(ctx, svc.Name, *metav1.NewPreconditionDeleteOptions(string(svc.UID))); err != nil && !apierrors.IsNotFound(err) {
+		stale, err := s.isGivenUp(ctx, svc)
+		if stale {
+			err = s.cfg.Kit.Client.CoreV1().Services(svc.Namespace).Delete(ctx, svc.Name, *metav1.NewPreconditionDeleteOptions(string(svc.UID)))
+		}
+		if err != nil && !apierrors.IsNotFound(err) { // without an owner it is the garbage collector's
 			errs = append(errs, fmt.Errorf("delete service %s/%s: %w", svc.Namespace, svc.Name, err))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// isGivenUp asks the API whether the owner of a Service no longer wants it of the peers. Informers would
+// not do: on a peer that catches up, that of Services may be ahead of the owner's.
+func (s *Server) isGivenUp(ctx context.Context, svc *corev1.Service) (bool, error) {
+	owner := metav1.GetControllerOfNoCopy(svc)
+	if owner.Kind == "IngressClass" {
+		class, err := s.cfg.Kit.Client.NetworkingV1().IngressClasses().Get(ctx, owner.Name, metav1.GetOptions{})
+		return err == nil && !ingressclass.HasOwnAddress(class), err //nolint:wrapcheck // the caller does
+	}
+	if owner.Kind != "Gateway" || s.cfg.Dynamic == nil {
+		return false, nil
+	}
+	obj, err := s.cfg.Dynamic.Resource(gatewayv1.SchemeGroupVersion.WithResource("gateways")).Namespace(svc.Namespace).Get(ctx, owner.Name, metav1.GetOptions{})
+	if err != nil {
+		return false, err //nolint:wrapcheck // likewise
+	}
+	class, _, _ := unstructured.NestedString(obj.Object, "spec", "gatewayClassName")
+	if obj, err = s.cfg.Dynamic.Resource(gatewayv1.SchemeGroupVersion.WithResource("gatewayclasses")).Get(ctx, class, metav1.GetOptions{}); err != nil {
+		return false, err //nolint:wrapcheck // likewise
+	}
+	controller, _, _ := unstructured.NestedString(obj.Object, "spec", "controllerName")
+	return controller != string(gateway.Controller), nil
 }
 
 func readAddressType(a netip.Addr) discoveryv1.AddressType {
@@ -151,6 +184,9 @@ func (s *Server) writeSlices(ctx context.Context, g *route.Gateway, ports map[po
 	client := s.cfg.Kit.Client.DiscoveryV1().EndpointSlices(svc.Namespace)
 	for _, a := range s.cfg.Addresses {
 		want, have := s.describeSlice(g, svc, a, ports), s.findSlice(g, s.cfg.Kit.Peer, a)
+		if len(want.Ports) == 0 && len(g.Ports) > 0 { // its sockets are about to be opened
+			return nil
+		}
 		want.Endpoints[0].Conditions.Ready = new(ready && len(want.Ports) > 0)
 		var err error
 		if have == nil {
@@ -198,22 +234,22 @@ func (s *Server) describeSlice(g *route.Gateway, svc *corev1.Service, a netip.Ad
 	return slice
 }
 
-// deleteStaleSlices deletes those of machines that are gone, or have become workers.
+// findPeer returns the peer that has listed itself in a slice; empty: it is an ordinary one.
+func findPeer(slice *discoveryv1.EndpointSlice) member.Name {
+	if !ingressclass.IsManaged(slice) || len(slice.Endpoints) != 1 || slice.Endpoints[0].NodeName == nil {
+		return ""
+	}
+	return member.Name(*slice.Endpoints[0].NodeName)
+}
+
+// deleteStaleSlices deletes those of machines that may not serve: they cannot always say so themselves.
 func (s *Server) deleteStaleSlices(ctx context.Context, g *route.Gateway) error {
 	all, err := component.Slices(s.slices, g.Service.String())
 	if err != nil {
 		return err
 	}
 	for _, slice := range all {
-		if !ingressclass.IsManaged(slice) || len(slice.Endpoints) != 1 || slice.Endpoints[0].NodeName == nil {
-			continue
-		}
-		name := *slice.Endpoints[0].NodeName
-		var peer *member.Peer
-		if s.cfg.View != nil {
-			peer = member.Find(s.cfg.View.Peers(), name)
-		}
-		if _, err := s.speaker.Nodes.Get(name); err == nil && (peer == nil || !peer.Worker) {
+		if peer := findPeer(slice); peer == "" || s.findServingNode(peer) != nil {
 			continue
 		}
 		if err := s.cfg.Kit.Client.DiscoveryV1().EndpointSlices(slice.Namespace).Delete(ctx, slice.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {

@@ -21,6 +21,8 @@ const (
 	shutdownGrace = 5 * time.Second
 	// headerTimeout bounds a TLS handshake and, again, a request's header.
 	headerTimeout = 10 * time.Second
+	// maxHeader bounds the bytes of a request's header, as nginx does, and maxStreams the requests of a connection.
+	maxHeader, maxStreams = 32 << 10, 100
 	// acceptAgain is the pause after an error of a socket, such as the want of files.
 	acceptAgain = 100 * time.Millisecond
 )
@@ -59,10 +61,11 @@ func (s *Server) openStreams(ctx context.Context, sock *socket) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	srv := &http.Server{
-		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.handler.serveRequest(w, r, sock.port.Load()) }),
+		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serveRequest(w, r, sock.port.Load()) }),
 		BaseContext:       func(net.Listener) context.Context { return ctx }, // it ends WebSockets, which Shutdown does not know
-		ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, Protocols: &http.Protocols{},
-		HTTP2:    &http.HTTP2Config{MaxReadFrameSize: 16 << 10}, // else any client has a buffer of 1 MiB
+		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader, Protocols: &http.Protocols{},
+		HTTP2:    &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 16 << 10}, // else any client has a buffer of 1 MiB
 		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
 	srv.Protocols.SetHTTP1(true)
@@ -75,14 +78,17 @@ func (s *Server) openStreams(ctx context.Context, sock *socket) error {
 		config := &tls.Config{GetConfigForClient: s.chooseTLS} // it has the keys of session tickets
 		serve = func(conn net.Conn) { s.serveTLS(ctx, &greeting{Conn: conn, port: sock.port.Load()}, config, requests) }
 	case protocol == route.TCP:
-		serve = func(conn net.Conn) { s.backends.relay(ctx, conn, sock.port.Load().Listeners[0], "") }
+		serve = func(conn net.Conn) { s.relay(ctx, conn, sock.port.Load().Listeners[0], "") }
 	}
 	s.running.Go(func() { _ = srv.Serve(requests) }) // it ends when that is closed
+	relayed := make(chan struct{})                   // closed once the connections have ended that srv does not have
 	s.running.Go(func() {
+		var conns sync.WaitGroup
+		defer func() { conns.Wait(); close(relayed) }()
 		for {
 			conn, err := l.Accept()
 			if err == nil {
-				s.running.Go(func() { serve(conn) })
+				conns.Go(func() { serve(conn) })
 			} else if errors.Is(err, net.ErrClosed) || sleep.For(ctx, acceptAgain) != nil {
 				return
 			}
@@ -98,9 +104,34 @@ func (s *Server) openStreams(ctx context.Context, sock *socket) error {
 				_ = srv.Close() // connections that are still busy
 			}
 			_ = requests.Close()
+			select {
+			case <-relayed:
+			case <-grace.Done():
+			}
 		})
 	}
 	return nil
+}
+
+// connKey has a request's connection in its context.
+type connKey struct{}
+
+// serveRequest counts a request of HTTP/2 like a connection, and has it answered.
+func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, port *route.Port) {
+	conn, ok := r.Context().Value(connKey{}).(net.Conn)
+	if !ok || r.ProtoMajor == 1 {
+		s.handler.serveRequest(w, r, port)
+		return
+	}
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn() // closing that waits for nobody
+	}
+	defer s.cfg.Admit(conn)()
+	rec := &recorder{ResponseWriter: w}
+	s.handler.serveRequest(rec, r, port)
+	if rec.bytes > 0 { // while it counts: a client that opens no window would keep the rest waiting for ever
+		_ = http.NewResponseController(w).Flush() // fails if the client has gone
+	}
 }
 
 func (s *Server) openDatagrams(ctx context.Context, sock *socket) error {

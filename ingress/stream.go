@@ -18,18 +18,30 @@ var errNoRoute = errors.New("no route is attached to the listener")
 
 // relay joins a client with a pod of the listener's route for a host, until both have ended or ctx
 // does, and closes the connection.
-func (b *backends) relay(ctx context.Context, client net.Conn, l *route.Listener, host string) {
+func (s *Server) relay(ctx context.Context, client net.Conn, l *route.Listener, host string) {
 	defer client.Close()
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	pod, err := b.connect(ctx, end, l, host)
+	defer s.cfg.Admit(&relayed{client, end})()
+	pod, err := s.backends.connect(ctx, end, l, host)
 	if err != nil {
-		b.log.DebugContext(ctx, "connection failed", "client", client.RemoteAddr(), "host", host, "err", err)
+		s.log.DebugContext(ctx, "connection failed", "client", client.RemoteAddr(), "host", host, "err", err)
 		return
 	}
 	context.AfterFunc(ctx, func() { _, _ = client.Close(), pod.Close() })
 	duplex.Copy(client, pod)
 }
+
+// relayed is a client's connection whose Close ends the pod's, too: after the client's end of data
+// nothing else would, while the pod says nothing.
+type relayed struct {
+	net.Conn
+
+	end context.CancelCauseFunc
+}
+
+// Close implements net.Conn.
+func (r *relayed) Close() error { r.end(net.ErrClosed); return nil }
 
 // connect dials a pod of the listener's route for a host. end is called when its machine dies.
 func (b *backends) connect(ctx context.Context, end context.CancelCauseFunc, l *route.Listener, host string) (net.Conn, error) {

@@ -62,12 +62,12 @@ func (s *Server) serveTLS(ctx context.Context, g *greeting, config *tls.Config, 
 	switch {
 	case errors.Is(err, errPassthrough):
 		g.mute, g.replays = false, true
-		s.backends.relay(ctx, g, g.listener, g.host)
+		s.relay(ctx, g, g.listener, g.host)
 	case err != nil:
 		s.log.DebugContext(ctx, "handshake failed", "client", g.RemoteAddr(), "host", g.host, "err", err)
 		_ = g.Close() // nothing is lost
 	case g.listener.Protocol == route.TLS:
-		s.backends.relay(ctx, conn, g.listener, g.host)
+		s.relay(ctx, conn, g.listener, g.host)
 	default:
 		requests.give(conn)
 	}

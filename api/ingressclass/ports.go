@@ -8,6 +8,13 @@ const (
 	HTTPSPort = 443
 )
 
+// The ports of machines to which the Services of Gateways lead. They lie above those that the kernel
+// gives to connections.
+const (
+	FirstGatewayPort = 62000
+	LastGatewayPort  = 62999
+)
+
 // TakesPorts reports whether an object may have these ports on machines: a Service of type
 // LoadBalancer, or a pod on a machine's own network.
 func TakesPorts(obj any) bool {

@@ -47,6 +47,10 @@ const (
 	WorkerLabel       = "node-role.kubernetes.io/worker"
 )
 
+// DiskFailsTaint keeps new pods off a peer that cannot write its log: its replica stands still,
+// so its kubelet would never hear of them. The pods that it has run on.
+const DiskFailsTaint = "mesh.skein.dev/disk-fails"
+
 // Peer is one member as this peer sees it now.
 type Peer struct {
 	Name      Name

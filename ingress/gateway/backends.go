@@ -80,12 +80,16 @@ func (b *ruleBuilder) checkService(from referrer, to reference, number int32) (s
 	if b.route.kind == kindUDPRoute {
 		protocol = corev1.ProtocolUDP
 	}
+	external := svc.Spec.Type == corev1.ServiceTypeExternalName
+	if external && protocol == corev1.ProtocolUDP {
+		return "", newFault(gatewayv1.RouteReasonUnsupportedProtocol, "Service %s is of type ExternalName, to which no UDPRoute leads", to.NamespacedName)
+	}
 	for _, p := range svc.Spec.Ports {
 		if p.Port == number && cmp.Or(p.Protocol, corev1.ProtocolTCP) == protocol {
 			return p.Name, nil
 		}
 	}
-	if svc.Spec.Type == corev1.ServiceTypeExternalName { // it need not list any
+	if external { // it need not list any
 		return "", nil
 	}
 	return "", newFault(gatewayv1.RouteReasonBackendNotFound, "Service %s has no port %d/%s", to.NamespacedName, number, protocol)

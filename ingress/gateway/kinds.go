@@ -5,6 +5,8 @@ import (
 	"regexp"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"skein.dev/skein/ingress/route"
 )
 
 // The kinds of routes.
@@ -45,30 +47,31 @@ type anyRoute struct {
 	hostnames []gatewayv1.Hostname
 	rules     []gatewayv1.HTTPRouteRule
 	status    *gatewayv1.RouteStatus // in obj
+	patterns  *route.Patterns
 }
 
 // readRoute returns false for what is no route.
 func readRoute(obj Object) (r anyRoute, ok bool) {
 	switch o := obj.(type) {
 	case *gatewayv1.HTTPRoute:
-		r = anyRoute{o, kindHTTPRoute, o.Spec.ParentRefs, o.Spec.Hostnames, o.Spec.Rules, &o.Status.RouteStatus}
+		r = anyRoute{o, kindHTTPRoute, o.Spec.ParentRefs, o.Spec.Hostnames, o.Spec.Rules, &o.Status.RouteStatus, &route.Patterns{}}
 	case *gatewayv1.GRPCRoute:
-		r = anyRoute{o, kindGRPCRoute, o.Spec.ParentRefs, o.Spec.Hostnames, nil, &o.Status.RouteStatus}
+		r = anyRoute{o, kindGRPCRoute, o.Spec.ParentRefs, o.Spec.Hostnames, nil, &o.Status.RouteStatus, &route.Patterns{}}
 		for _, rule := range o.Spec.Rules {
 			r.rules = append(r.rules, convertGRPCRule(rule))
 		}
 	case *gatewayv1.TLSRoute:
-		r = anyRoute{o, kindTLSRoute, o.Spec.ParentRefs, o.Spec.Hostnames, make([]gatewayv1.HTTPRouteRule, 1), &o.Status.RouteStatus}
+		r = anyRoute{o, kindTLSRoute, o.Spec.ParentRefs, o.Spec.Hostnames, make([]gatewayv1.HTTPRouteRule, 1), &o.Status.RouteStatus, &route.Patterns{}}
 		for _, rule := range o.Spec.Rules {
 			r.addStreamBackends(rule.BackendRefs)
 		}
 	case *gatewayv1.TCPRoute:
-		r = anyRoute{o, kindTCPRoute, o.Spec.ParentRefs, nil, make([]gatewayv1.HTTPRouteRule, 1), &o.Status.RouteStatus}
+		r = anyRoute{o, kindTCPRoute, o.Spec.ParentRefs, nil, make([]gatewayv1.HTTPRouteRule, 1), &o.Status.RouteStatus, &route.Patterns{}}
 		for _, rule := range o.Spec.Rules {
 			r.addStreamBackends(rule.BackendRefs)
 		}
 	case *gatewayv1.UDPRoute:
-		r = anyRoute{o, kindUDPRoute, o.Spec.ParentRefs, nil, make([]gatewayv1.HTTPRouteRule, 1), &o.Status.RouteStatus}
+		r = anyRoute{o, kindUDPRoute, o.Spec.ParentRefs, nil, make([]gatewayv1.HTTPRouteRule, 1), &o.Status.RouteStatus, &route.Patterns{}}
 		for _, rule := range o.Spec.Rules {
 			r.addStreamBackends(rule.BackendRefs)
 		}

@@ -45,7 +45,7 @@ func (t *translator) addPolicy(obj *gatewayv1.BackendTLSPolicy) *policy {
 	}
 	a := t.readAuthorities(referrer{"BackendTLSPolicy", obj.Namespace}, refs, string(gatewayv1.BackendTLSPolicyReasonInvalidKind))
 	p.tls.Roots, p.unresolved = a.pool, a.unresolved
-	p.tls.Key = describeGeneration(obj) + "/" + Digest(a.text)
+	p.tls.Key = describeGeneration(obj) + "/" + a.digest
 	switch known := valueOr(v.WellKnownCACertificates, ""); {
 	case len(obj.Spec.Options) > 0:
 		p.refused = newFault(gatewayv1.PolicyReasonInvalid, "%s knows no options", Controller)
@@ -87,6 +87,7 @@ func (t *translator) applyPolicy(g *gateway, service types.NamespacedName, port 
 	}
 	out := p.tls
 	if out.Certificate = g.client; g.client != nil {
+		out.Lent = service.Namespace != g.obj.Namespace
 		out.Key += "/" + string(g.obj.UID) + "/" + Digest(string(g.client.Certificate[0]))
 	}
 	t.plan.TLSKeys[out.Key] = true

@@ -8,6 +8,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/util/cert"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
@@ -45,39 +46,71 @@ func (t *translator) readCertificate(from referrer, ref gatewayv1.SecretObjectRe
 	if f := t.checkGrant(from, to); f != nil {
 		return nil, f
 	}
-	cert, err := t.Certificate(to.NamespacedName)
+	pair, err := t.Certificate(to.NamespacedName)
 	if err != nil {
 		return nil, newFault(reason, "Secret %s: %v", to.NamespacedName, err)
 	}
-	return cert, nil
+	return pair, nil
 }
 
 // authorities are the certificates in some ConfigMaps.
 type authorities struct {
 	pool       *x509.CertPool // nil: there are none
-	text       string         // all of them, in PEM
-	unresolved *fault         // of the first reference that has none
+	digest     string
+	unresolved *fault // of the first reference that has none
 }
 
-// authoritiesKey is where a ConfigMap has them.
-const authoritiesKey = "ca.crt"
+const (
+	// authoritiesKey is where a ConfigMap has them.
+	authoritiesKey = "ca.crt"
+	// maxAuthorities bounds the bytes of those that are trusted together. All public ones have half of it.
+	maxAuthorities = 512 << 10
+)
+
+// bundle has the certificates of one ConfigMap.
+type bundle struct {
+	certs  []*x509.Certificate
+	size   int
+	digest string
+}
+
+// readBundle parses a ConfigMap once, however many objects name it.
+func (t *translator) readBundle(name types.NamespacedName) bundle {
+	b, known := t.bundles[name]
+	if known {
+		return b
+	}
+	if m := t.ConfigMap(name); m != nil {
+		text := m.Data[authoritiesKey]
+		b.certs, _ = cert.ParseCertsPEM([]byte(text)) // of one that is damaged, those before it
+		b.size, b.digest = len(text), Digest(text)
+	}
+	t.bundles[name] = b
+	return b
+}
 
 // readAuthorities reads ConfigMaps. wrongKind is the reason for a reference to anything else.
 func (t *translator) readAuthorities(from referrer, refs []reference, wrongKind string) (a authorities) {
-	pool := x509.NewCertPool()
+	size := 0
 	for _, to := range refs {
 		f := t.checkGrant(from, to)
 		if to.group != "" || to.kind != "ConfigMap" {
 			f = newFault(wrongKind, "%s %s of group %q is no ConfigMap", to.kind, to.Name, to.group)
 		}
-		if f == nil {
-			if m := t.ConfigMap(to.NamespacedName); m != nil && pool.AppendCertsFromPEM([]byte(m.Data[authoritiesKey])) {
-				a.pool, a.text = pool, a.text+m.Data[authoritiesKey]
-				continue
-			}
-			f = newFault(gatewayv1.ListenerReasonInvalidCACertificateRef, "there is no ConfigMap %s with a certificate in its key %s", to.NamespacedName, authoritiesKey)
+		if f != nil {
+			a.unresolved = cmp.Or(a.unresolved, f)
+			continue
 		}
-		a.unresolved = cmp.Or(a.unresolved, f)
+		b := t.readBundle(to.NamespacedName)
+		if size += b.size; len(b.certs) == 0 || size > maxAuthorities {
+			a.unresolved = cmp.Or(a.unresolved, newFault(gatewayv1.ListenerReasonInvalidCACertificateRef,
+				"there is no ConfigMap %s with a certificate in its key %s, or all together have more than %d bytes", to.NamespacedName, authoritiesKey, maxAuthorities))
+			continue
+		}
+		a.pool, a.digest = cmp.Or(a.pool, x509.NewCertPool()), a.digest+b.digest
+		for _, c := range b.certs {
+			a.pool.AddCert(c)
+		}
 	}
 	return a
 }

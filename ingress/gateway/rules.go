@@ -61,7 +61,7 @@ func (b *ruleBuilder) buildRule(spec gatewayv1.HTTPRouteRule) (out []*route.Rule
 	}
 	for _, m := range spec.Matches {
 		one := rule
-		if one.Match, err = readMatch(m); err != nil {
+		if one.Match, err = b.readMatch(m); err != nil {
 			return nil, err
 		}
 		if p := one.Match.Path; (p.Exact || p.Pattern != nil) && slices.ContainsFunc(one.Backends, replacesPrefix) {
@@ -94,32 +94,32 @@ func readDeadline(t *gatewayv1.HTTPRouteTimeouts) (out time.Duration, err error)
 	return out, nil
 }
 
-func readMatch(m gatewayv1.HTTPRouteMatch) (out route.Match, err error) {
+func (b *ruleBuilder) readMatch(m gatewayv1.HTTPRouteMatch) (out route.Match, err error) {
 	out.Method = valueOr(m.Method, "")
 	if m.Path != nil {
-		if out.Path, err = readPath(*m.Path); err != nil {
+		if out.Path, err = b.readPath(*m.Path); err != nil {
 			return out, err
 		}
 	}
 	for _, h := range m.Headers {
-		if out.Headers, err = addField(out.Headers, http.CanonicalHeaderKey(string(h.Name)), valueOr(h.Type, "Exact"), h.Value); err != nil {
+		if out.Headers, err = b.addField(out.Headers, http.CanonicalHeaderKey(string(h.Name)), valueOr(h.Type, "Exact"), h.Value); err != nil {
 			return out, err
 		}
 	}
 	for _, q := range m.QueryParams {
-		if out.Query, err = addField(out.Query, string(q.Name), valueOr(q.Type, "Exact"), q.Value); err != nil {
+		if out.Query, err = b.addField(out.Query, string(q.Name), valueOr(q.Type, "Exact"), q.Value); err != nil {
 			return out, err
 		}
 	}
 	return out, nil
 }
 
-func readPath(m gatewayv1.HTTPPathMatch) (out route.Path, err error) {
+func (b *ruleBuilder) readPath(m gatewayv1.HTTPPathMatch) (out route.Path, err error) {
 	value := valueOr(m.Value, "/")
 	kind := gatewayv1.PathMatchType(valueOr(m.Type, string(gatewayv1.PathMatchPathPrefix)))
 	if kind == gatewayv1.PathMatchRegularExpression {
 		out.Text = value
-		out.Pattern, err = compileWhole(value)
+		out.Pattern, err = b.compileWhole(value)
 		return out, err
 	}
 	if value, err = url.PathUnescape(value); err != nil {
@@ -136,13 +136,13 @@ func readPath(m gatewayv1.HTTPPathMatch) (out route.Path, err error) {
 }
 
 // addField adds the match of a header or a query parameter, unless all has one of that name.
-func addField(all []route.Field, name, kind, value string) (_ []route.Field, err error) {
+func (b *ruleBuilder) addField(all []route.Field, name, kind, value string) (_ []route.Field, err error) {
 	f := route.Field{Name: name, Value: value}
 	switch {
 	case slices.ContainsFunc(all, func(f route.Field) bool { return f.Name == name }):
 		return all, nil
 	case kind == string(gatewayv1.HeaderMatchRegularExpression):
-		f.Pattern, err = compileWhole(value)
+		f.Pattern, err = b.compileWhole(value)
 	case kind != string(gatewayv1.HeaderMatchExact):
 		err = fmt.Errorf("matches of type %s are not known", kind)
 	}
@@ -150,10 +150,10 @@ func addField(all []route.Field, name, kind, value string) (_ []route.Field, err
 }
 
 // compileWhole compiles a regular expression that is to match all of a text.
-func compileWhole(expression string) (*regexp.Regexp, error) {
-	re, err := regexp.Compile("^(?:" + expression + ")$")
+func (b *ruleBuilder) compileWhole(expression string) (*regexp.Regexp, error) {
+	re, err := b.route.patterns.Compile("^(?:" + expression + ")$")
 	if err != nil {
-		return nil, fmt.Errorf("%q is no regular expression of Go's: %w", expression, err)
+		return nil, fmt.Errorf("%.100q %w", expression, err)
 	}
 	return re, nil
 }

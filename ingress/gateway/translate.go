@@ -76,6 +76,7 @@ type translator struct {
 	grants   map[string][]*gatewayv1.ReferenceGrant // by namespace
 	policies map[policyTarget]*policy
 	parents  map[parentKey]*parent
+	bundles  map[types.NamespacedName]bundle
 }
 
 // Translate returns the plan for all objects of a cluster. It only reads them. now is the time of
@@ -85,7 +86,7 @@ func Translate(all []Object, r Reader, now time.Time) Plan {
 	t := &translator{
 		Reader: r, now: metav1.NewTime(now), plan: Plan{TLSKeys: map[string]bool{}},
 		classes: map[string]*gatewayv1.GatewayClass{}, grants: map[string][]*gatewayv1.ReferenceGrant{},
-		policies: map[policyTarget]*policy{}, parents: map[parentKey]*parent{},
+		policies: map[policyTarget]*policy{}, parents: map[parentKey]*parent{}, bundles: map[types.NamespacedName]bundle{},
 	}
 	for _, c := range listKind[*gatewayv1.GatewayClass](all) {
 		t.addClass(c)

@@ -3,7 +3,6 @@ package route
 import (
 	"cmp"
 	"net/http"
-	"regexp"
 	"strconv"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -32,7 +31,7 @@ func readCanary(i *networkingv1.Ingress) *canary {
 	c := &canary{header: Field{Name: get("canary-by-header"), Value: get("canary-by-header-value")}, cookie: get("canary-by-cookie")}
 	if pattern := get("canary-by-header-pattern"); pattern != "" && c.header.Value == "" {
 		var err error
-		if c.header.Pattern, err = regexp.Compile(pattern); err != nil {
+		if c.header.Pattern, err = new(Patterns).Compile(pattern); err != nil {
 			c.header.Name = ""
 		}
 	}

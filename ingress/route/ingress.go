@@ -10,11 +10,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// CompareAge orders objects as their claims count: the oldest first, then by namespace and name.
+// CompareAge orders objects as their claims count: the oldest first, then by namespace and name. Of
+// those of different kinds the UID decides.
 func CompareAge[T metav1.Object](a, b T) int {
 	return cmp.Or(
 		a.GetCreationTimestamp().Compare(b.GetCreationTimestamp().Time),
-		strings.Compare(a.GetNamespace(), b.GetNamespace()), strings.Compare(a.GetName(), b.GetName()),
+		strings.Compare(a.GetNamespace(), b.GetNamespace()), strings.Compare(a.GetName(), b.GetName()), cmp.Compare(a.GetUID(), b.GetUID()),
 	)
 }
 
@@ -63,12 +64,13 @@ func (t *Table) addRules(i *networkingv1.Ingress) {
 			t.fallback = r
 		}
 	}
+	var patterns Patterns
 	for _, r := range i.Spec.Rules {
 		if r.HTTP == nil {
 			continue
 		}
 		for _, p := range r.HTTP.Paths {
-			if m, err := readPath(p.Path, p.PathType, options.regex); err == nil { // else ListUnserved tells
+			if m, err := readPath(p.Path, p.PathType, options.regex, &patterns); err == nil { // else ListUnserved tells
 				m.written = p.Path
 				add(r.Host, &p.Backend, m, false)
 			}
@@ -79,22 +81,37 @@ func (t *Table) addRules(i *networkingv1.Ingress) {
 	}
 }
 
+// maxCandidates bounds the Secrets among which the certificate of a host is looked for that no Ingress lists.
+const maxCandidates = 32
+
 func (t *Table) addCertificates(i *networkingv1.Ingress) {
+	add := func(all []types.NamespacedName, one types.NamespacedName) []types.NamespacedName {
+		if len(all) >= maxCandidates || slices.Contains(all, one) {
+			return all
+		}
+		return append(all, one)
+	}
+	var secrets []types.NamespacedName
 	for _, tls := range i.Spec.TLS {
 		if tls.SecretName == "" {
 			continue
 		}
 		secret := types.NamespacedName{Namespace: i.Namespace, Name: tls.SecretName}
+		secrets = add(secrets, secret)
 		for _, host := range tls.Hosts {
 			host = strings.ToLower(host)
 			if _, taken := t.certificates[host]; !taken {
 				t.certificates[host] = secret
 			}
 		}
-		for _, host := range listHosts(i) {
-			if !slices.Contains(t.secrets[host], secret) {
-				t.secrets[host] = append(t.secrets[host], secret)
-			}
+	}
+	for _, host := range listHosts(i) {
+		if t.secrets[host] == nil {
+			t.secrets[host] = slices.Clip(secrets)
+			continue
+		}
+		for _, secret := range secrets {
+			t.secrets[host] = add(t.secrets[host], secret)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package route
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -49,6 +50,9 @@ type Cookie struct {
 	Secure                       bool
 }
 
+// maxGroups bounds how often a rewritten path may repeat the client's.
+const maxGroups = 16
+
 const annotationPrefix = "nginx.ingress.kubernetes.io/"
 
 // knownAnnotations are carried out. The bodies of requests and answers are passed on as they
@@ -80,7 +84,7 @@ func ListUnknown(i *networkingv1.Ingress) (out []string) {
 
 // ListClosed returns why nobody may come in, if that is so.
 func ListClosed(i *networkingv1.Ingress) []string {
-	if a := readAccess(i); a.Closed != "" {
+	if a := readOptions(i).Access; a.Closed != "" {
 		return []string{a.Closed}
 	}
 	return nil
@@ -89,12 +93,13 @@ func ListClosed(i *networkingv1.Ingress) []string {
 // ListUnserved returns the paths that lead nowhere here, each with the reason.
 func ListUnserved(i *networkingv1.Ingress) (out []string) {
 	regex := readOptions(i).regex
+	var patterns Patterns
 	for _, r := range i.Spec.Rules {
 		if r.HTTP == nil {
 			continue
 		}
 		for _, p := range r.HTTP.Paths {
-			if _, err := readPath(p.Path, p.PathType, regex); err != nil {
+			if _, err := readPath(p.Path, p.PathType, regex, &patterns); err != nil {
 				out = append(out, r.Host+p.Path+" "+err.Error())
 			} else if p.Backend.Service == nil {
 				out = append(out, r.Host+p.Path+" has a backend that is no Service")
@@ -115,6 +120,9 @@ func readOptions(i *networkingv1.Ingress) Options {
 		ForceHTTPS: get("force-ssl-redirect") == "true", PreferHTTPS: len(i.Spec.TLS) > 0 && get("ssl-redirect") != "false",
 	}
 	o.regex = get("use-regex") == "true" || strings.Contains(o.rewrite, "$")
+	if strings.Count(o.rewrite, "$") > maxGroups {
+		o.Access.Closed = fmt.Sprintf("its rewrite-target names more than %d groups", maxGroups)
+	}
 	if size, err := units.RAMInBytes(get("proxy-body-size")); err == nil {
 		o.MaxBody = size
 	}

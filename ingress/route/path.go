@@ -1,7 +1,6 @@
 package route
 
 import (
-	"fmt"
 	"regexp"
 	"strings"
 
@@ -23,15 +22,15 @@ type Path struct {
 // in the form /path/* that tutorials print. Where an annotation says so it is a regular
 // expression; then a prefix with groups is one, too, as in manifests from before ingress-nginx
 // refused that.
-func readPath(path string, kind *networkingv1.PathType, regex bool) (Path, error) {
+func readPath(path string, kind *networkingv1.PathType, regex bool, patterns *Patterns) (Path, error) {
 	free := kind == nil || *kind == networkingv1.PathTypeImplementationSpecific
 	switch {
 	case !free && *kind == networkingv1.PathTypeExact:
 		return Path{Text: path, Exact: true}, nil
 	case regex && (free || strings.ContainsAny(path, `()[]|*+?^$\`)):
-		re, err := regexp.Compile("^(?i:" + path + ")")
+		re, err := patterns.Compile("^(?i:" + path + ")")
 		if err != nil {
-			return Path{}, fmt.Errorf("is no regular expression of Go's: %w", err)
+			return Path{}, err
 		}
 		return Path{Text: path, Pattern: re}, nil
 	case free:

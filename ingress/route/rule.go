@@ -54,6 +54,8 @@ type BackendTLS struct {
 	Roots *x509.CertPool
 	// Certificate is shown to pods that ask for one; may be nil.
 	Certificate *tls.Certificate
+	// Lent says that Certificate is of another namespace than the Service: it is for that one's own pods.
+	Lent bool
 }
 
 // ChooseBackend returns the backend for a request, or for a connection if r is nil. draw returns a

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/network/lb"
 )
 
@@ -80,6 +81,8 @@ func (r Reserved) whyRefused(c Claim) string {
 	switch {
 	case slices.Contains(r.Ports, lb.Port{Protocol: f.Protocol, Number: f.Port}):
 		return "is a port that the mesh itself listens on"
+	case (external || c.By == HostPort) && ingressclass.FirstGatewayPort <= f.Port && f.Port <= ingressclass.LastGatewayPort:
+		return fmt.Sprintf("is a machine's port from the range of Gateways, %d-%d", ingressclass.FirstGatewayPort, ingressclass.LastGatewayPort)
 	case (external || c.By == HostPort) && r.Listening[lb.Port{Protocol: f.Protocol, Number: f.Port}]:
 		return "is a port on which a program of the machine itself listens"
 	case external && r.FirstNodePort <= f.Port && f.Port <= r.LastNodePort:

@@ -74,7 +74,10 @@ func run(m *testing.M) int {
 	if err := exec.Command("cp", bin, lab.bin).Run(); err != nil {
 		panic(err)
 	}
-	if err := command("lab", "up", "--peers", "3", "--images", "../../build/images").Run(); err != nil {
+	if os.Getenv("FIVE_PEERS") != "" { // for the test of upgrades: most others count on three
+		peers = append(peers, "p4", "p5")
+	}
+	if err := command("lab", "up", "--peers", fmt.Sprint(len(peers)), "--images", "../../build/images").Run(); err != nil {
 		fmt.Println("lab up:", err)
 		dump()
 		return 1

@@ -45,8 +45,8 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 	if err := errors.Join(err, os.WriteFile(certFile, chain, 0o600), os.WriteFile(keyFile, key, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	kubectl(t, "apply", "-f", "../../examples/shop")
 	t.Cleanup(func() { kubectl(t, "delete", "-f", "../../examples/shop", "--ignore-not-found", "--timeout=90s") })
+	eventually(t, "the new namespace takes a pod", 30*time.Second, func() error { _, err := trySkein("kubectl", "apply", "-f", "../../examples/shop"); return err })
 	kubectl(t, "-n", "shop", "create", "secret", "tls", "shop", "--cert", certFile, "--key", keyFile)
 	kubectl(t, "-n", "shop", "rollout", "status", "deployment", "--timeout=90s")
 	kubectl(t, "-n", "shop", "wait", "--for=jsonpath={.status.loadBalancer.ingress[0].ip}="+shopAddress, "ingress/shop", "--timeout=60s")

@@ -49,8 +49,8 @@ func TestAnUpgradeLosesNoRequestAndNoContainer(t *testing.T) {
 	if err := json.Unmarshal([]byte(skein(t, "upgrade", "--binary", next, "--soak", "1s", "-o", "json")), &steps); err != nil {
 		t.Fatal(err)
 	}
-	if len(steps) != 3 || steps[2].Peer != leads || steps[2].Outcome != "upgraded" {
-		t.Errorf("steps %+v, want three, that of %s last", steps, leads)
+	if last := len(peers) - 1; len(steps) != len(peers) || steps[last].Peer != leads || steps[last].Outcome != "upgraded" {
+		t.Errorf("steps %+v, want one for each peer, that of %s last", steps, leads)
 	}
 	healthy(t)
 	if got := version(t); got != after {
