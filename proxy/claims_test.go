@@ -125,7 +125,7 @@ func TestHostPortsGiveWayToServicesAndTheMesh(t *testing.T) {
 	}
 	ports.Set([]lb.Service{
 		pod("ns/all:30080", "0.0.0.0:30080"), pod("ns/one:30080", "192.0.2.7:30080"), pod("ns/api:6443", "0.0.0.0:6443"),
-		pod("ns/dns:80", "10.96.0.10:80"), pod("ns/good:80", "0.0.0.0:80"),
+		pod("ns/gateway:62000", "0.0.0.0:62000"), pod("ns/dns:80", "10.96.0.10:80"), pod("ns/good:80", "0.0.0.0:80"),
 	})
 	p.becomes(t, "ns/good:80 10.2.0.1", "ns/a", "ns/a")
 	if err := p.client.CoreV1().Services("ns").Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
