@@ -2,13 +2,10 @@ package nft_test
 
 import (
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -21,185 +18,47 @@ import (
 	"skein.dev/skein/network/nstest"
 )
 
-// world is a machine with a client and servers, each in a namespace of its
-// own behind a link of its own.
+// adapter returns Table as the suite wants it.
+func adapter() lbtest.Adapter {
+	return lbtest.Adapter{
+		Open: func(t *testing.T, s lbtest.Settings) lbtest.Backend {
+			t.Helper()
+			b, err := nft.New(nft.Config{NetNS: s.NetNS, Own: s.Own, Ports: s.Ports, Pods: s.Pods})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return b
+		},
+		Flush: func() error {
+			c, err := nftables.New()
+			if err != nil {
+				return err
+			}
+			c.FlushRuleset()
+			return c.Flush()
+		},
+	}
+}
+
+// world is a machine whose services are in a Table.
 type world struct {
+	*lbtest.Machine
 	host    *nstest.NS
 	pods    map[lbtest.From]*nstest.NS
 	address map[lbtest.From]netip.Addr
 }
 
-const serverPort = 8080
+const serverPort = lbtest.ServerPort
 
 func newWorld(t *testing.T, v6 bool) lbtest.World {
 	t.Helper()
-	w := &world{host: nstest.New(t), pods: map[lbtest.From]*nstest.NS{}, address: map[lbtest.From]netip.Addr{}}
-	w.host.Forward(t)
-	w.host.Do(t, func() error { return os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("1"), 0o644) })
-	w.pods[lbtest.Host] = w.host
-	for from := lbtest.Client; from < lbtest.Servers; from++ {
-		n := int(from) + 2
-		near, far := fmt.Sprintf("10.9.%d.1", n), fmt.Sprintf("10.9.%d.2", n)
-		bits, all := "/24", "default"
-		if v6 {
-			near, far = fmt.Sprintf("fd09:%d::1", n), fmt.Sprintf("fd09:%d::2", n)
-			bits, all = "/64", "::/0"
-		}
-		pod := nstest.New(t)
-		w.host.Join(t, fmt.Sprintf("pod%d", n), near+bits, pod, "eth0", far+bits)
-		pod.Route(t, all, near)
-		w.pods[from], w.address[from] = pod, netip.MustParseAddr(far)
-		w.address[lbtest.Host] = netip.MustParseAddr(near)
-		if from >= 0 {
-			w.serve(t, from)
-		}
-	}
-	if v6 { // a route, so that the address leaves through the machine's own hooks
-		w.host.Route(t, "fd96::/64", "fd09:1::2")
-	} else {
-		w.host.Route(t, "10.96.0.0/16", "10.9.1.2")
-	}
-	// A link that was just set up may still drop what is sent.
-	for from := lbtest.Host; from < lbtest.Servers; from++ {
-		for i := range lbtest.Servers {
-			direct := lb.Front{Addr: w.Server(i).Addr(), Protocol: lb.TCP, Port: serverPort}
-			for try := 0; ; try++ {
-				if _, err := w.Dial(t, from, direct); err == nil {
-					break
-				} else if try == 20 {
-					t.Fatalf("%d does not reach server %d: %v", from, i, err)
-				}
-			}
-		}
-	}
-	return w
+	m := lbtest.NewMachine(t, v6, adapter())
+	return &world{m, m.Places[lbtest.Host], m.Places, m.Addresses}
 }
 
-// serve answers on TCP and UDP with the server's address and the client's.
-func (w *world) serve(t *testing.T, i lbtest.From) {
-	t.Helper()
-	at := w.Server(int(i)).String()
-	var l net.Listener
-	var u net.PacketConn
-	w.pods[i].Do(t, func() (err error) {
-		if l, err = net.Listen("tcp", at); err == nil {
-			u, err = net.ListenPacket("udp", at)
-		}
-		return err
-	})
-	t.Cleanup(func() { l.Close(); u.Close() })
-	go func() {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			fmt.Fprintf(c, "%s %s", at, c.RemoteAddr())
-			c.Close()
-		}
-	}()
-	go func() {
-		for buf := make([]byte, 64); ; {
-			_, from, err := u.ReadFrom(buf)
-			if err != nil {
-				return
-			}
-			_, _ = u.WriteTo(fmt.Appendf(nil, "%s %s", at, from), from)
-		}
-	}()
-}
+func TestIPv4Conforms(t *testing.T) { adapter().Run(t, false) }
 
-func (w *world) Open(t *testing.T) lbtest.Backend {
-	t.Helper()
-	var pods []netip.Prefix
-	for i := range lbtest.Servers {
-		a := w.address[lbtest.From(i)]
-		pods = append(pods, netip.PrefixFrom(a, a.BitLen()-8).Masked())
-	}
-	b, err := nft.New(nft.Config{NetNS: w.host.Path, Pods: pods})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
-}
-
-func (w *world) Flush(t *testing.T) {
-	t.Helper()
-	w.host.Do(t, func() error {
-		c, err := nftables.New()
-		if err != nil {
-			return err
-		}
-		c.FlushRuleset()
-		return c.Flush()
-	})
-}
-
-func (w *world) Server(i int) netip.AddrPort {
-	return netip.AddrPortFrom(w.address[lbtest.From(i)], serverPort)
-}
-
-func (w *world) Address(from lbtest.From) netip.Addr { return w.address[from] }
-
-func (w *world) Dial(t *testing.T, from lbtest.From, to lb.Front) (lbtest.Reply, error) {
-	t.Helper()
-	return w.Flow(t, from, to)()
-}
-
-func (w *world) Flow(t *testing.T, from lbtest.From, to lb.Front) func() (lbtest.Reply, error) {
-	t.Helper()
-	at := netip.AddrPortFrom(to.Addr, to.Port).String()
-	network := strings.ToLower(to.Protocol.String())
-	var c net.Conn
-	err := ns.Do(w.pods[from].Path, func() (err error) {
-		c, err = net.DialTimeout(network, at, 400*time.Millisecond)
-		return err
-	})
-	if err != nil {
-		return func() (lbtest.Reply, error) { return lbtest.Reply{}, kind(err) }
-	}
-	t.Cleanup(func() { c.Close() })
-	return func() (lbtest.Reply, error) {
-		if network == "udp" {
-			if _, err := c.Write([]byte("?")); err != nil {
-				return lbtest.Reply{}, kind(err)
-			}
-		}
-		buf := make([]byte, 200)
-		_ = c.SetReadDeadline(time.Now().Add(time.Second))
-		n, err := c.Read(buf)
-		if err != nil {
-			return lbtest.Reply{}, kind(err)
-		}
-		server, source, _ := strings.Cut(string(buf[:n]), " ")
-		return lbtest.Reply{Server: netip.MustParseAddrPort(server), Source: netip.MustParseAddrPort(source).Addr()}, nil
-	}
-}
-
-func kind(err error) error {
-	var n net.Error
-	switch {
-	case errors.Is(err, syscall.ECONNREFUSED):
-		return lbtest.ErrRefused
-	case errors.As(err, &n) && n.Timeout():
-		return lbtest.ErrSilent
-	}
-	return err
-}
-
-func TestIPv4Conforms(t *testing.T) {
-	lbtest.Run(t, netip.MustParseAddr("10.96.0.7"), func(t *testing.T) lbtest.World {
-		t.Helper()
-		return newWorld(t, false)
-	})
-}
-
-func TestIPv6Conforms(t *testing.T) {
-	lbtest.Run(t, netip.MustParseAddr("fd96::7"), func(t *testing.T) lbtest.World {
-		t.Helper()
-		return newWorld(t, true)
-	})
-}
+func TestIPv6Conforms(t *testing.T) { adapter().Run(t, true) }
 
 func TestServicesOfOneKindShareAChainWhichGoesWithThem(t *testing.T) {
 	path := nstest.New(t).Path
@@ -352,36 +211,6 @@ func TestADrawOfABackendThatHasJustGoneIsAnswered(t *testing.T) {
 	for range 20 {
 		if r, err := w.Dial(t, lbtest.Client, s.Front); err != nil || r.Server != w.Server(0) {
 			t.Fatalf("got %v, %v; want server 0", r, err)
-		}
-	}
-}
-
-func TestNoFrontTakesWhatIsForTheMachinesOwnAddresses(t *testing.T) {
-	w, ok := newWorld(t, false).(*world)
-	if !ok {
-		t.Fatal("no world")
-	}
-	own := netip.MustParseAddr("10.96.0.10")
-	w.host.Address(t, "lo", own.String()+"/32")
-	b, err := nft.New(nft.Config{NetNS: w.host.Path, Own: []netip.Addr{own}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	set := []lb.Service{
-		{Front: lb.Front{Addr: netip.IPv4Unspecified(), Protocol: lb.TCP, Port: 53}, Name: "ns/dns:53", Backends: []netip.AddrPort{w.Server(0)}},
-		{Front: lb.Front{Addr: own, Protocol: lb.TCP, Port: 54}, Name: "ns/dns:54", Backends: []netip.AddrPort{w.Server(0)}},
-	}
-	if err := b.Apply(t.Context(), lb.Change{Set: set}); err != nil {
-		t.Fatal(err)
-	}
-	for _, from := range []lbtest.From{lbtest.Client, lbtest.Host} {
-		if r, err := w.Dial(t, from, lb.Front{Addr: w.Address(lbtest.Host), Protocol: lb.TCP, Port: 53}); err != nil || r.Server != w.Server(0) {
-			t.Errorf("the machine's other address: %v, %v", r, err)
-		}
-		for _, port := range []uint16{53, 54} {
-			if r, err := w.Dial(t, from, lb.Front{Addr: own, Protocol: lb.TCP, Port: port}); !errors.Is(err, lbtest.ErrRefused) {
-				t.Errorf("port %d of the own address: %v, %v; want it refused by the machine itself", port, r, err)
-			}
 		}
 	}
 }

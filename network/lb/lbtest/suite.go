@@ -68,10 +68,18 @@ type World interface {
 	Flow(t *testing.T, from From, to lb.Front) func() (Reply, error)
 }
 
+// Limits are the parts of the contract that an adapter without help of the kernel cannot keep.
+// The suite holds it to what they say instead.
+type Limits struct {
+	HidesClients    bool // backends see an address of the machine
+	EndsWithProcess bool // after a restart there are no fronts
+}
+
 // suite is a run of the tests in one World.
 type suite struct {
 	World
 	Backend
+	Limits
 	vip netip.Addr
 }
 
@@ -120,6 +128,11 @@ func (s *suite) expectFailure(t *testing.T, from From, to lb.Front, want error) 
 // for services.
 func Run(t *testing.T, vip netip.Addr, make func(t *testing.T) World) {
 	t.Helper()
+	runSuite(t, vip, Limits{}, make)
+}
+
+func runSuite(t *testing.T, vip netip.Addr, limits Limits, make func(t *testing.T) World) {
+	t.Helper()
 	for _, c := range []struct {
 		name string
 		test func(*testing.T, *suite)
@@ -146,7 +159,7 @@ func Run(t *testing.T, vip netip.Addr, make func(t *testing.T) World) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := make(t)
-			c.test(t, &suite{World: w, Backend: w.Open(t), vip: vip})
+			c.test(t, &suite{World: w, Backend: w.Open(t), Limits: limits, vip: vip})
 		})
 	}
 }
@@ -164,8 +177,8 @@ func testSpread(t *testing.T, s *suite) {
 			}
 		}
 	}
-	if r, err := s.Dial(t, Client, s.frontOn(lb.TCP, 80)); err != nil || r.Source != s.Address(Client) {
-		t.Errorf("the server saw %v, %v; want the client's own address", r, err)
+	if r, err := s.Dial(t, Client, s.frontOn(lb.TCP, 80)); err != nil || (r.Source != s.Address(Client)) != s.HidesClients {
+		t.Errorf("the server saw %v, %v; the client is %v", r, err, s.Address(Client))
 	}
 }
 
@@ -304,8 +317,16 @@ func testRestart(t *testing.T, s *suite) {
 		lb.Service{Front: b, Name: "ns/b", Backends: s.serverAddrs(1)},
 		lb.Service{Front: c, Name: "ns/c"})
 	s.Backend = s.Open(t)
-	s.countArrivals(t, 1, Client, a)
 	fronts, err := s.Fronts(t.Context())
+	if s.EndsWithProcess {
+		if err != nil || len(fronts) > 0 {
+			t.Errorf("fronts: got %v, %v; want none", fronts, err)
+		}
+		s.applyServices(t, lb.Service{Front: a, Name: "ns/a", Backends: s.serverAddrs(2)})
+		s.countArrivals(t, 1, Client, a)
+		return
+	}
+	s.countArrivals(t, 1, Client, a)
 	slices.SortFunc(fronts, lb.Front.Compare)
 	if want := []lb.Front{a, c, b}; err != nil || !slices.Equal(fronts, want) {
 		t.Fatalf("fronts: got %v, %v; want %v", fronts, err, want)
