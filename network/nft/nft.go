@@ -72,6 +72,10 @@ type Table struct {
 	backendUses map[netip.Addr]int
 	// chains has the names of the existing ones, by whether they are IPv4's.
 	chains map[bool]map[string]bool
+	// conn stays open between changes: closing it waits until the kernel has freed what they
+	// replaced, ten times as long as one takes.
+	conn      *nftables.Conn
+	closeConn func()
 }
 
 // writtenService is a service in the kernel; adopted if it was found there.
@@ -197,15 +201,14 @@ func (t *Table) Apply(ctx context.Context, ch lb.Change) error {
 // whole or not at all. If it does not, part is split in two again and again
 // until the refused services are found, or *failures is used up.
 func (t *Table) writeLocked(part lb.Change, failures *int) ([]lb.Refused, error) {
-	c, done, err := openConn(t.cfg.NetNS)
-	if err != nil {
+	if err := t.connectLocked(); err != nil {
 		return nil, err
 	}
-	defer done()
+	c := t.conn
 	if err := t.prepareTablesLocked(c); err != nil {
 		return nil, err
 	}
-	err = t.commitChangeLocked(c, part)
+	err := t.commitChangeLocked(c, part)
 	if err == nil {
 		if err = t.recordWrittenLocked(c, part); err != nil {
 			t.prepared = false
@@ -230,6 +233,23 @@ func (t *Table) writeLocked(part lb.Change, failures *int) ([]lb.Refused, error)
 	}
 	more, err := t.writeLocked(second, failures)
 	return append(bad, more...), err
+}
+
+// connectLocked opens conn, anew unless the last change has left nothing unread in it.
+func (t *Table) connectLocked() (err error) {
+	if t.prepared {
+		return nil
+	}
+	t.disconnectLocked()
+	t.conn, t.closeConn, err = openConn(t.cfg.NetNS)
+	return err
+}
+
+func (t *Table) disconnectLocked() {
+	if t.conn != nil {
+		t.closeConn()
+	}
+	t.conn = nil
 }
 
 // splitChange splits off a first part of bounded size.
@@ -456,5 +476,6 @@ func (t *Table) Clean(context.Context) error {
 	}
 	defer done()
 	t.prepared = false
+	t.disconnectLocked()
 	return deleteTables(c)
 }

@@ -21,13 +21,22 @@ const burstWindow = 300 * time.Millisecond
 // a firewall that starts with "flush ruleset". It blocks until ctx ends.
 func (t *Table) Watch(ctx context.Context, lost func()) error {
 	return WatchTable(ctx, t.cfg.NetNS, tableName, func() {
-		t.mu.Lock()
-		written := t.prepared
-		t.mu.Unlock()
-		if written { // else there are no tables yet
+		if t.lacksTable() {
 			lost()
 		}
 	})
+}
+
+// lacksTable reports whether the table that was written is gone. It looks again: the first Apply
+// may have made it since the watch has looked.
+func (t *Table) lacksTable() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.prepared {
+		return false
+	}
+	exists, err := bothFamilies()[0].tableExists(t.conn)
+	return err != nil || !exists
 }
 
 // WatchTable calls lost whenever nftables has changed in the network namespace
