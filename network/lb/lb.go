@@ -1,6 +1,7 @@
 // Package lb has the types in which services are programmed into a peer's
 // kernel: fronts, which are addresses and ports, and the backends behind each.
-// Package proxy renders services into them, package nft writes them.
+// Package proxy renders services into them, packages nft, ipvs and userspace
+// carry them out.
 //
 // Its invariant: a front identifies a service; two services never share one.
 package lb
@@ -83,7 +84,7 @@ type Service struct {
 	Front Front
 	// Name is "namespace/name:port", for people.
 	Name string
-	// Backends get the connections, chosen at random. They are of the front's
+	// Backends get the connections, at random or in turn. They are of the front's
 	// address family, sorted, without duplicates. Without any, connections are
 	// refused.
 	Backends []netip.AddrPort
@@ -122,6 +123,15 @@ func (s Service) Leads(to netip.AddrPort) bool {
 	return slices.Contains(s.Backends, to) || slices.Contains(s.Inside, to)
 }
 
+// SendsDatagramsTo reports whether the service leads by UDP to one of the ports. One of the mesh's
+// is that of its tunnel, which trusts what comes from a machine: only the kernel's forwarding has
+// the filter that keeps others from sending there in the machine's name.
+func (s Service) SendsDatagramsTo(ports []Port) bool {
+	return s.Front.Protocol == UDP && slices.ContainsFunc(slices.Concat(s.Backends, s.Inside), func(b netip.AddrPort) bool {
+		return slices.Contains(ports, Port{UDP, b.Port()})
+	})
+}
+
 // Validate returns an error for a service that no kernel can have.
 func (s Service) Validate() error {
 	if !s.Front.Addr.IsValid() || s.Front.Port == 0 {
@@ -158,6 +168,14 @@ func (s Service) validateBackends(all []netip.AddrPort) error {
 type Change struct {
 	Set    []Service
 	Remove []Front
+}
+
+// Refusal returns a *RefusedError with the services, nil if there are none.
+func Refusal(services []Refused) error {
+	if len(services) == 0 {
+		return nil
+	}
+	return &RefusedError{Services: services}
 }
 
 // RefusedError lists the services of a change that were not written. The rest

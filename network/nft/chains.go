@@ -58,11 +58,15 @@ func (d chainSpec) chainName() string {
 
 // planChains returns the verdict for packets to a front, and the chains that it
 // needs, each after those that it jumps to.
-func (f family) planChains(s lb.Service, pods []netip.Prefix) (*expr.Verdict, []chain) {
+func (f family) planChains(s writtenService, pods []netip.Prefix) (*expr.Verdict, []chain) {
 	d := chainSpec{backends: len(s.Backends), node: s.Front.Addr.IsUnspecified(), masquerade: s.Masquerade, affinity: s.Affinity.Round(time.Second)}
 	var chains []chain
 	v := &expr.Verdict{Kind: expr.VerdictGoto, Chain: refuseChain}
 	switch {
+	case s.handedOver && s.Masquerade:
+		v.Chain = handOverMasqueradeChain
+	case s.handedOver:
+		v.Chain = handOverChain
 	case d.backends > 0:
 		chains = append(chains, f.balancingChain(d))
 		v.Chain = d.chainName()
@@ -108,9 +112,7 @@ func (f family) insideClientsChain(pod, machine chainSpec, others expr.Verdict, 
 				add(append(f.matchSource(p), &expr.Verdict{Kind: expr.VerdictGoto, Chain: pod.chainName()})...)
 			}
 		}
-		add(&expr.Fib{Register: 1, FlagSADDR: true, ResultADDRTYPE: true},
-			&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)},
-			&expr.Verdict{Kind: expr.VerdictGoto, Chain: machine.chainName()})
+		add(append(matchLocalSource(expr.CmpOpEq), &expr.Verdict{Kind: expr.VerdictGoto, Chain: machine.chainName()})...)
 		add(&others)
 	}}
 }

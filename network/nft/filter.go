@@ -9,6 +9,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/network/filter"
 )
@@ -220,7 +221,12 @@ func (tx *filterWriter) addBase() error {
 			Name: d.name, Table: t, Type: nftables.ChainTypeFilter, Policy: &accept,
 			Hooknum: nftables.ChainHookForward, Priority: new(*nftables.ChainPriorityFilter + d.order),
 		})
-		rule := func(exprs ...expr.Any) { tx.c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: exprs}) }
+		balanced := tx.addBalancedChain(d)
+		rule := func(exprs ...expr.Any) {
+			for _, to := range []*nftables.Chain{ch, balanced} {
+				tx.c.AddRule(&nftables.Rule{Table: t, Chain: to, Exprs: exprs})
+			}
+		}
 		rule(
 			&expr.Ct{Key: expr.CtKeySTATE, Register: 1},
 			&expr.Bitwise{
@@ -238,6 +244,21 @@ func (tx *filterWriter) addBase() error {
 			&expr.Lookup{SourceRegister: reg0, DestRegister: 0, IsDestRegSet: true, SetName: pods.Name, SetID: pods.ID})
 	}
 	return nil
+}
+
+// addBalancedChain adds the base chain of a direction for what IPVS sends on: that passes the
+// output hook in place of the forward hook. It is there in every mode of the proxy, so that no
+// moment after a change of the mode is without it.
+func (tx *filterWriter) addBalancedChain(d direction) *nftables.Chain {
+	ch := tx.c.AddChain(&nftables.Chain{
+		Name: "balanced-" + d.name, Table: tx.table, Type: nftables.ChainTypeFilter, Policy: new(nftables.ChainPolicyAccept),
+		Hooknum: nftables.ChainHookOutput, Priority: new(*nftables.ChainPriorityFilter + d.order),
+	})
+	// What the machine itself sends; its neighbor discovery may have link-local sources.
+	for _, own := range [][]expr.Any{matchLocalSource(expr.CmpOpEq), matchProtocol(unix.IPPROTO_ICMPV6)} {
+		tx.c.AddRule(&nftables.Rule{Table: tx.table, Chain: ch, Exprs: append(own, &expr.Verdict{Kind: expr.VerdictAccept})})
+	}
+	return ch
 }
 
 // writeDifference brings the table from what it has to what it is to have. Whatever is named

@@ -56,6 +56,9 @@ type Config struct {
 	Ports []lb.Port
 	// Pods are the ranges of the cluster's pods.
 	Pods []netip.Prefix
+	// HandOver chooses the services whose backend IPVS draws; nil: none. All else about them is
+	// still decided here. They must have an address and Backends, and no Inside.
+	HandOver func(lb.Service) bool
 }
 
 // Table is Skein's pair of nftables tables, IPv4 and IPv6. Its methods are
@@ -81,7 +84,21 @@ type Table struct {
 // writtenService is a service in the kernel; adopted if it was found there.
 type writtenService struct {
 	lb.Service
-	adopted bool
+	adopted    bool
+	handedOver bool // by Config.HandOver
+}
+
+// mappedBackends returns the Backends that are in the kernel's map.
+func (s writtenService) mappedBackends() []netip.AddrPort {
+	if s.handedOver {
+		return nil
+	}
+	return s.Backends
+}
+
+// planService returns how a service is to be written.
+func (t *Table) planService(s lb.Service) writtenService {
+	return writtenService{Service: s, handedOver: t.cfg.HandOver != nil && t.cfg.HandOver(s)}
 }
 
 // New returns a Table; it does not touch the kernel.
@@ -191,10 +208,7 @@ func (t *Table) Apply(ctx context.Context, ch lb.Change) error {
 		}
 		refused = append(refused, bad...)
 	}
-	if len(refused) > 0 {
-		return &lb.RefusedError{Services: refused}
-	}
-	return nil
+	return lb.Refusal(refused)
 }
 
 // writeLocked writes part in one transaction, which the kernel accepts as a
@@ -410,7 +424,7 @@ func (t *Table) commitChangeLocked(c *nftables.Conn, ch lb.Change) error {
 	}
 	for _, s := range ch.Set {
 		old, ok := t.written[s.Front]
-		if err := tx.setService(familyFor(s.Front), s, old, ok); err != nil {
+		if err := tx.setService(familyFor(s.Front), t.planService(s), old, ok); err != nil {
 			return err
 		}
 	}
@@ -449,7 +463,7 @@ func (t *Table) recordWrittenLocked(c *nftables.Conn, ch lb.Change) error {
 		if old := t.written[s.Front]; s.Affinity > 0 || old.Affinity > 0 || old.adopted {
 			look(s.Front, slices.Concat(s.Backends, s.Inside))
 		}
-		t.written[s.Front] = writtenService{Service: s}
+		t.written[s.Front] = t.planService(s)
 	}
 	var errs []error
 	for _, f := range bothFamilies() {

@@ -41,6 +41,8 @@ const (
 	maxClients = 1 << 18
 	// closedPort is a UDP port on which no program listens.
 	closedPort = 1
+	// destinationTranslated is a bit of a connection's status, IPS_DST_NAT.
+	destinationTranslated = 1 << 5
 )
 
 // Registers of four bytes are numbered from 8 (NFT_REG32_00) to 23; an address
@@ -250,7 +252,10 @@ func (f family) writeBase(c *nftables.Conn, cfg Config) error {
 		&expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: 1},
 	}})
 	c.AddRule(&nftables.Rule{Table: t, Chain: post, Exprs: f.masqueradeMarked()})
-	c.AddRule(&nftables.Rule{Table: t, Chain: post, Exprs: f.masqueradeHairpin()})
+	c.AddRule(&nftables.Rule{Table: t, Chain: post, Exprs: append(matchConnection(expr.CtKeySTATUS, destinationTranslated), f.masqueradeHairpin()...)})
+	if cfg.HandOver != nil {
+		f.writeHandOver(c, post)
+	}
 	f.writeRefuseRules(c, refuse)
 	return nil
 }
@@ -264,11 +269,23 @@ func (f family) dispatchService() []expr.Any {
 // tracking. They would reach the client untranslated, which would reply with a
 // reset and so end its real connection.
 func dropInvalid() []expr.Any {
+	return append(matchConnection(expr.CtKeySTATE, expr.CtStateBitINVALID), &expr.Verdict{Kind: expr.VerdictDrop})
+}
+
+// matchConnection matches packets whose connection has one of the bits in a field.
+func matchConnection(field expr.CtKey, bits uint32) []expr.Any {
 	return []expr.Any{
-		&expr.Ct{Key: expr.CtKeySTATE, Register: 1},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(expr.CtStateBitINVALID), Xor: make([]byte, 4)},
+		&expr.Ct{Key: field, Register: 1},
+		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(bits), Xor: make([]byte, 4)},
 		&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: make([]byte, 4)},
-		&expr.Verdict{Kind: expr.VerdictDrop},
+	}
+}
+
+// matchProtocol matches packets of an IP protocol.
+func matchProtocol(number byte) []expr.Any {
+	return []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
+		&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{number}},
 	}
 }
 
@@ -352,6 +369,14 @@ func matchLocalDestination(op expr.CmpOp) []expr.Any {
 	}
 }
 
+// matchLocalSource compares whether the source is an address of the machine.
+func matchLocalSource(op expr.CmpOp) []expr.Any {
+	return []expr.Any{
+		&expr.Fib{Register: 1, FlagSADDR: true, ResultADDRTYPE: true},
+		&expr.Cmp{Register: 1, Op: op, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)},
+	}
+}
+
 // masqueradeMarked gives marked packets the machine's address. It clears the
 // mark, or it would count again for the packet that encapsulates this one.
 func (f family) masqueradeMarked() []expr.Any {
@@ -369,11 +394,7 @@ func (f family) masqueradeMarked() []expr.Any {
 // masqueradeHairpin masquerades packets of a backend that reached itself through
 // a service. It could not tell the reply from its own packet.
 func (f family) masqueradeHairpin() []expr.Any {
-	dnat := binaryutil.NativeEndian.PutUint32(1 << 5) // IPS_DST_NAT
 	return []expr.Any{
-		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: dnat, Xor: make([]byte, 4)},
-		&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: make([]byte, 4)},
 		&expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseNetworkHeader, Offset: f.sourceOffset(), Len: 2 * f.size},
 		&expr.Lookup{SourceRegister: reg0, SetName: hairpinSet, SetID: hairpinID},
 		&expr.Masq{FullyRandom: true},
@@ -390,17 +411,11 @@ func (f family) writeRefuseRules(c *nftables.Conn, ch *nftables.Chain) {
 	if !f.isIPv4() {
 		code, loopback = 4, netip.IPv6Loopback() // ICMPv6 port unreachable
 	}
-	proto := func(p byte) []expr.Any {
-		return []expr.Any{
-			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
-			&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{p}},
-		}
-	}
 	rule := func(exprs []expr.Any, more ...expr.Any) {
 		c.AddRule(&nftables.Rule{Table: f.table, Chain: ch, Exprs: append(exprs, more...)})
 	}
-	rule(proto(unix.IPPROTO_TCP), &expr.Reject{Type: unix.NFT_REJECT_TCP_RST})
-	rule(proto(unix.IPPROTO_UDP),
+	rule(matchProtocol(unix.IPPROTO_TCP), &expr.Reject{Type: unix.NFT_REJECT_TCP_RST})
+	rule(matchProtocol(unix.IPPROTO_UDP),
 		&expr.Meta{Key: expr.MetaKeyIIF, Register: 1}, // 0: sent by the machine itself
 		&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: make([]byte, 4)},
 		&expr.Immediate{Register: reg0, Data: loopback.AsSlice()},

@@ -31,14 +31,14 @@ func (f family) dispatchMap(fr lb.Front) *nftables.Set {
 func (tx *transaction) removeFront(f family, old writtenService) error {
 	// Encoding a deletion by key cannot fail.
 	_ = tx.c.SetDeleteElements(f.dispatchMap(old.Front), []nftables.SetElement{{Key: frontKey(old.Front)}})
-	return tx.updateBackends(f, old.Service, lb.Service{Front: old.Front})
+	return tx.updateBackends(f, old, writtenService{Service: lb.Service{Front: old.Front}})
 }
 
 // updateBackends replaces the front's backends.
-func (tx *transaction) updateBackends(f family, old, next lb.Service) error {
+func (tx *transaction) updateBackends(f family, old, next writtenService) error {
 	tx.countBackendUses(slices.Concat(old.Backends, old.Inside), -1)
 	tx.countBackendUses(slices.Concat(next.Backends, next.Inside), 1)
-	if err := tx.updateBackendElements(f, next.Front, 0, old.Backends, next.Backends); err != nil {
+	if err := tx.updateBackendElements(f, next.Front, 0, old.mappedBackends(), next.mappedBackends()); err != nil {
 		return err
 	}
 	return tx.updateBackendElements(f, next.Front, firstInside, old.Inside, next.Inside)
@@ -51,11 +51,11 @@ func (tx *transaction) countBackendUses(backends []netip.AddrPort, by int) {
 }
 
 // setService writes a service over its former state.
-func (tx *transaction) setService(f family, s lb.Service, old writtenService, existed bool) error {
-	if err := tx.updateBackends(f, old.Service, s); err != nil {
+func (tx *transaction) setService(f family, s, old writtenService, existed bool) error {
+	if err := tx.updateBackends(f, old, s); err != nil {
 		return err
 	}
-	before, _ := f.planChains(old.Service, tx.pods)
+	before, _ := f.planChains(old, tx.pods)
 	after, chains := f.planChains(s, tx.pods)
 	redirect := !existed || old.adopted || *before != *after
 	if existed && redirect {
