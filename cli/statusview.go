@@ -59,6 +59,11 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 	if here {
 		notes = append(notes, "* this machine")
 	}
+	for _, p := range m.Peers {
+		if slices.ContainsFunc(p.Conditions, func(c status.Condition) bool { return c.Type == status.UserspaceProxy && c.Status == "True" }) {
+			notes = append(notes, fmt.Sprintf("%s forwards Services in user space (`skein status %s`)", p.Name, p.Name))
+		}
+	}
 	if b := m.Backups; b != nil && !b.Newest.IsZero() {
 		notes = append(notes, "newest backup "+formatAge(b.Newest, now)+" ago")
 	}

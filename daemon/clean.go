@@ -155,13 +155,14 @@ func Clean(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	n, err := network.New(network.Config{
-		Peer: r.Name, Peers: &network.Feed{}, ClusterCIDRs: r.Settings.ClusterCIDRs, Log: slog.New(slog.DiscardHandler),
-	})
+	datapath, err := network.ChooseDatapath(network.ProxyAuto)
 	if err != nil {
 		return err
 	}
-	table, err := nft.New(nft.Config{})
+	datapath.Proxy = "" // all modes are others
+	n, err := network.New(network.Config{
+		Peer: r.Name, Peers: &network.Feed{}, Datapath: datapath, ClusterCIDRs: r.Settings.ClusterCIDRs, Log: slog.New(slog.DiscardHandler),
+	})
 	if err != nil {
 		return err
 	}
@@ -169,7 +170,10 @@ func Clean(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(n.Clean(ctx), table.Clean(ctx), nft.NewFilter("").Clean(ctx), network.RemoveCNIConfig(e.CNIConfDir()))
+	if !datapath.NoNftables {
+		err = nft.NewFilter("").Clean(ctx)
+	}
+	return errors.Join(err, n.Clean(ctx), cleanOtherProxyModes(ctx, datapath), network.RemoveCNIConfig(e.CNIConfDir()))
 }
 
 // RemoveTree removes path and all below it. A directory on which a file system is mounted

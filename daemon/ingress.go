@@ -74,6 +74,11 @@ const maxVisitors = 8192
 // controllers do.
 func (n *node) listForeignListeners() map[lb.Port]bool {
 	all := proxy.ListListeners()
+	if n.forwarder != nil { // those of services are no program's
+		for _, port := range n.forwarder.OpenPorts() {
+			delete(all, port)
+		}
+	}
 	if n.ingress != nil {
 		for _, port := range n.ingress.OpenPorts() {
 			delete(all, lb.Port{Protocol: lb.TCP, Number: port})

@@ -14,8 +14,8 @@ import (
 
 // checkKernel fails with one clear error if the kernel lacks what a peer
 // cannot do without.
-func checkKernel() error {
-	return errors.Join(checkOverlay(), network.Check(), checkCgroups())
+func checkKernel(proxy network.ProxyMode) error {
+	return errors.Join(checkOverlay(), network.Check(proxy), checkCgroups())
 }
 
 // checkOverlay asks for the file system, which loads its module if it can.

@@ -31,7 +31,7 @@ import (
 	"skein.dev/skein/localdisk"
 	"skein.dev/skein/network"
 	"skein.dev/skein/network/lb"
-	"skein.dev/skein/network/nft"
+	"skein.dev/skein/network/userspace"
 	"skein.dev/skein/policy"
 	"skein.dev/skein/proxy"
 	"skein.dev/skein/proxy/render"
@@ -76,6 +76,10 @@ type node struct {
 	kubelet        *kubelet.Kubelet
 	hostPorts      lb.Feed // from kubelet to proxy
 	fencing        *podFencing
+
+	datapath   network.Datapath
+	forwarder  *userspace.Forwarder // nil: the kernel forwards services
+	unenforced *policy.Unenforced   // nil: policies hold
 }
 
 // nodeAPI says how the kubelet serves its API. It asks for client certificates and does
@@ -101,9 +105,12 @@ func (n *node) makeEngine() (err error) {
 func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 	dnsAddrs := n.record.Settings.dnsAddresses()
 	var err error
+	if n.datapath, err = network.ChooseDatapath(n.ProxyMode); err != nil {
+		return err
+	}
 	if n.network, err = network.New(network.Config{
 		Peer: n.record.Name, Peers: n.feed, ClusterCIDRs: n.ClusterCIDRs, Local: dnsAddrs, Overlay: network.Overlay(n.Overlay),
-		ReplicaVerified: n.replicaVerified, Log: n.log.With("component", "network"),
+		ReplicaVerified: n.replicaVerified, Log: n.log.With("component", "network"), Datapath: n.datapath,
 	}); err != nil {
 		return err
 	}
@@ -111,12 +118,12 @@ func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 	if err != nil {
 		return err
 	}
-	table, err := nft.New(nft.Config{Own: dnsAddrs, Ports: n.reservedAddresses().Ports, Pods: n.ClusterCIDRs})
+	backend, err := n.makeProxyBackend(dnsAddrs)
 	if err != nil {
 		return err
 	}
 	if n.proxy, err = proxy.New(proxy.Config{
-		Kit: kit, Backend: table, View: n.view, Own: dnsAddrs, Reserved: n.reservedAddresses(), Ports: &n.hostPorts, Listeners: n.listForeignListeners,
+		Kit: kit, Backend: backend, Mode: string(n.datapath.Proxy), View: n.view, Own: dnsAddrs, Reserved: n.reservedAddresses(), Ports: &n.hostPorts, Listeners: n.listForeignListeners,
 	}); err != nil {
 		return err
 	}
@@ -208,7 +215,7 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 		CgroupRoot: n.CgroupParent, ClusterDNS: n.record.Settings.dnsAddresses(), ClusterDomain: n.ClusterDomain,
 		PodCIDRs: n.record.PodCIDRs, Listen: net.JoinHostPort("", strconv.Itoa(n.NodePort)),
 		TLS: n.nodeAPI.serving, ImportImages: n.engine.Import,
-		Authorize: n.nodeAPI.authorize, Limit: n.clients.Limit, Version: n.version, HostPorts: &n.hostPorts, Isolate: n.policies.Isolate, Labels: n.topologyLabels(),
+		Authorize: n.nodeAPI.authorize, Limit: n.clients.Limit, Version: n.version, HostPorts: &n.hostPorts, Isolate: n.isolatePod, Labels: n.topologyLabels(),
 		RuntimeHangs: n.replaceEngine, Standalone: n.record.Worker, Metrics: n.nodeAPI.metrics,
 	}
 	if n.exchange != nil {
@@ -237,7 +244,7 @@ func (n *node) nodeParts() []Part {
 	parts := []Part{
 		{Name: "troubles", Run: n.showTroubles},                // on the Node: parts that fail
 		{Name: "network", Run: n.runNetwork, Restart: true},    // before pods: their addresses and routes
-		{Name: "proxy", Run: n.proxy.Run, Restart: true},       // before pods: they ask services at once
+		{Name: "proxy", Run: n.runProxy, Restart: true},        // before pods: they ask services at once
 		{Name: "policies", Run: n.policies.Run, Restart: true}, // before pods: none starts without its rules
 		{Name: "names", Run: n.keepNames, Restart: true},       // for the standby, which answers while the daemon is away
 		{Name: "dns", Run: n.runDNS, Restart: true},            // pods ask it at once, too

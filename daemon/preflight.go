@@ -13,6 +13,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/kubelet/pressure"
+	"skein.dev/skein/network"
 )
 
 // Everything here decides; preflightmachine.go and callback.go find the facts.
@@ -60,6 +61,8 @@ type machineFacts struct {
 	disk    pressure.Sample
 	volumes error // why they cannot be where they are wanted
 	hasPeer bool  // it is one already, which starts again
+
+	datapath network.Datapath
 }
 
 // leastDisk is the room without which not even the peer's own programs and log fit.
@@ -115,6 +118,9 @@ func adviseMachine(c Config, m machineFacts) []string {
 	}
 	if m.engine != nil {
 		out = append(out, fmt.Sprintf("%v: this node is not Ready until one does", m.engine))
+	}
+	if limits := m.datapath.Limits(); limits != "" {
+		out = append(out, limits)
 	}
 	if m.kubelet != nil {
 		out = append(out, fmt.Sprintf("%s runs here, too: two clusters that count the same memory and write the same packet filter; %s", m.kubelet, m.kubelet.stopCommand()))

@@ -33,7 +33,11 @@ func Check(ctx context.Context, c Config) error {
 
 // Advise says what will trouble the peer that c describes, though it can run.
 func Advise(ctx context.Context, c Config) []string {
-	return adviseMachine(c, machineFacts{disk: measureDisk(c.DataDir), kubelet: findKubelet(), engine: ProbeEngine(ctx, c)})
+	m := machineFacts{disk: measureDisk(c.DataDir), kubelet: findKubelet(), engine: ProbeEngine(ctx, c)}
+	if !c.APIOnly() {
+		m.datapath, _ = network.ChooseDatapath(c.ProxyMode) // the daemon will say why not
+	}
+	return adviseMachine(c, m)
 }
 
 // ProbeEngine returns why the container engine of another program does not answer, if c
@@ -61,7 +65,7 @@ func lookAtMachine(ctx context.Context, c Config) (*heldPorts, machineFacts) {
 	_, err := loadRecord(c.DataDir)
 	m.hasPeer = err == nil
 	if !c.APIOnly() {
-		m.kernel = checkKernel()
+		m.kernel = checkKernel(c.ProxyMode)
 	}
 	for _, a := range c.Addresses {
 		l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", netip.AddrPortFrom(a, 0).String())

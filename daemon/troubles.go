@@ -108,12 +108,14 @@ func (n *node) showTroubles(ctx context.Context) error {
 func (n *node) writeTroubles(ctx context.Context) error {
 	node, err := n.informers.Core().V1().Nodes().Lister().Get(string(n.record.Name))
 	want := n.troubles.nodeConditions(time.Now())
-	if apierrors.IsNotFound(err) && want[0].Status == corev1.ConditionFalse {
+	limits := n.datapath.Limits()
+	if apierrors.IsNotFound(err) && want[0].Status == corev1.ConditionFalse && limits == "" {
 		return nil // the kubelet has not made it yet
 	}
 	if err != nil {
 		return fmt.Errorf("read own node: %w", err)
 	}
+	want = append(want, userspaceCondition(limits, node.Status.Conditions, time.Now())...)
 	if showsAlready(node.Status.Conditions, want) {
 		return nil
 	}
@@ -123,6 +125,22 @@ func (n *node) writeTroubles(ctx context.Context) error {
 	}
 	if _, err := n.client.CoreV1().Nodes().PatchStatus(ctx, node.Name, patch); err != nil {
 		return fmt.Errorf("write conditions of own node: %w", err)
+	}
+	return nil
+}
+
+// userspaceCondition returns the condition that says what does not work while the daemon forwards
+// Services, or that this is over; none if have needs no change.
+func userspaceCondition(limits string, have []corev1.NodeCondition, now time.Time) []corev1.NodeCondition {
+	c := corev1.NodeCondition{
+		Type: status.UserspaceProxy, Status: corev1.ConditionTrue, Reason: "DaemonForwards", Message: limits,
+		LastHeartbeatTime: metav1.NewTime(now), LastTransitionTime: metav1.NewTime(now),
+	}
+	if limits == "" {
+		c.Status, c.Reason, c.Message = corev1.ConditionFalse, "KernelForwards", "the kernel forwards Services"
+	}
+	if want := []corev1.NodeCondition{c}; !showsAlready(have, want) {
+		return want
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 
+	"skein.dev/skein/network/ipvs"
 	"skein.dev/skein/network/ns"
 )
 
@@ -24,16 +25,31 @@ func (e *ErrKernel) Unwrap() error { return e.Err }
 // Hint returns what a user can do about it.
 func (e *ErrKernel) Hint() string { return fmt.Sprintf("load it with `modprobe %s`", e.Module) }
 
-// Check tries the features that the pod network needs, in a network namespace of
-// its own, which ends with the call. It returns an *ErrKernel for each missing
+// feature is something that the kernel may lack; try uses it.
+type feature struct {
+	what, module string
+	try          func() error
+}
+
+// listProxyFeatures returns what a mode of the proxy needs.
+func listProxyFeatures(m ProxyMode) []feature {
+	tables := feature{"nftables, which --proxy-mode=" + string(m) + " needs", "nf_tables", tryNATTable}
+	switch m {
+	case ProxyNftables:
+		return []feature{tables}
+	case ProxyIPVS:
+		return []feature{tables, {"IPVS, which --proxy-mode=ipvs needs", "ip_vs_rr", ipvs.Try}}
+	default:
+		return nil
+	}
+}
+
+// Check tries the features that the pod network and a mode of the proxy need, in a network
+// namespace of its own, which ends with the call. It returns an *ErrKernel for each missing
 // one, joined.
-func Check() error {
+func Check(m ProxyMode) error {
 	return ns.Fresh(func() error {
-		tries := []struct {
-			what, module string
-			try          func() error
-		}{
-			{"nftables, which services need", "nf_tables", tryNATTable},
+		tries := []feature{
 			{"veth pairs, which pods need", "veth", func() error {
 				return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "try0"}, PeerName: "try1"})
 			}},
@@ -42,7 +58,7 @@ func Check() error {
 			}},
 		}
 		var missing []error
-		for _, t := range tries {
+		for _, t := range append(tries, listProxyFeatures(m)...) {
 			if err := t.try(); err != nil {
 				missing = append(missing, &ErrKernel{What: t.what, Module: t.module, Err: err})
 			}

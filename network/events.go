@@ -76,6 +76,9 @@ func (n *Network) subscribeNetlink(ctx context.Context) (*events, error) {
 			}
 		}
 	})
+	if n.cfg.Datapath.NoNftables {
+		return e, nil
+	}
 	e.done.Go(func() {
 		if err := nft.WatchTable(ctx, n.cfg.NetNS, masqueradeTable, e.requestReconcile); err != nil && ctx.Err() == nil {
 			n.log.WarnContext(ctx, "cannot watch nftables changes", "err", err)

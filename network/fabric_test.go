@@ -2,7 +2,6 @@ package network_test
 
 import (
 	"encoding/binary"
-	"fmt"
 	"net"
 	"net/netip"
 	"testing"
@@ -14,7 +13,6 @@ import (
 
 	"skein.dev/skein/network"
 	"skein.dev/skein/network/cni"
-	"skein.dev/skein/network/lb"
 	"skein.dev/skein/network/nft"
 	"skein.dev/skein/network/ns"
 	"skein.dev/skein/network/nstest"
@@ -54,6 +52,11 @@ func dropPodAddresses(t *testing.T, fabric *nstest.NS, family nftables.TableFami
 // apart are two peers behind a router that drops pods' addresses.
 func apart(t *testing.T) (fabric *nstest.NS, a, b *peer) {
 	t.Helper()
+	return apartWith(t, network.Datapath{})
+}
+
+func apartWith(t *testing.T, d network.Datapath) (fabric *nstest.NS, a, b *peer) {
+	t.Helper()
 	fabric = nstest.New(t)
 	fabric.Forward(t)
 	bridge(t, fabric, "lan1", "192.168.1.254/24")
@@ -67,7 +70,7 @@ func apart(t *testing.T) (fabric *nstest.NS, a, b *peer) {
 	feed := &network.Feed{}
 	feed.Set([]network.Peer{a.Peer, b.Peer})
 	for _, p := range []*peer{a, b} {
-		p.start(t, network.Config{Peers: feed})
+		p.start(t, network.Config{Peers: feed, Datapath: d})
 	}
 	reaches(t, a.pod, b.pod, b.podAddr(), a.podAddr())
 	return fabric, a, b
@@ -79,22 +82,7 @@ func TestAMachineReachesAServiceWhosePodIsBehindTheOverlay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = table.Apply(t.Context(), lb.Change{Set: []lb.Service{{
-		Front: lb.Front{Addr: addr("10.96.0.7"), Protocol: lb.TCP, Port: 80}, Name: "ns/a",
-		Backends: []netip.AddrPort{netip.MustParseAddrPort(b.podAddr() + ":8080")},
-	}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for from, want := range map[*nstest.NS]string{a.NS: "10.244.1.1", a.pod: a.podAddr()} {
-		eventually(t, "reach the service", func() error {
-			got, err := askBy(t, from, b.pod, b.podAddr()+":8080", "10.96.0.7:80")
-			if err == nil && got != want {
-				err = fmt.Errorf("the pod saw %s, want %s", got, want)
-			}
-			return err
-		})
-	}
+	askService(t, table, b, nil, map[*nstest.NS]string{a.NS: "10.244.1.1", a.pod: a.podAddr()})
 }
 
 func TestTheTunnelCanBeForcedWhereTheFabricDropsPodAddresses(t *testing.T) {

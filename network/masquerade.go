@@ -12,6 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/network/cni"
+	"skein.dev/skein/network/nft"
+	"skein.dev/skein/network/userspace"
 )
 
 // masqueradeTable is the name of the tables, one for each address family, that
@@ -33,13 +35,16 @@ func (k *kernel) openNftables() (*nftables.Conn, error) {
 // syncMasquerade gives packets from pods to addresses outside the cluster the
 // machine's source address. Multicast is left alone.
 func (k *kernel) syncMasquerade(local []netip.Prefix, mayDelete bool) error {
-	return k.syncPrefixTables(masqueradeTable, local, mayDelete, writeMasquerade)
+	return k.syncPrefixTables(masqueradeTable, local, mayDelete, k.writeMasquerade)
 }
 
 // syncPrefixTables keeps a table for each address family in which there are prefixes;
 // write fills it. The fingerprint of the prefixes is the name of a chain in the
 // table, by which a table that is up to date is recognized.
 func (k *kernel) syncPrefixTables(name string, of []netip.Prefix, mayDelete bool, write func(c *nftables.Conn, t *nftables.Table, of []netip.Prefix, fingerprint string) error) error {
+	if k.cfg.Datapath.NoNftables {
+		return nil
+	}
 	var errs []error
 	for _, f := range []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyIPv6} {
 		var own []netip.Prefix
@@ -62,7 +67,7 @@ func (k *kernel) syncPrefixTable(t *nftables.Table, of []netip.Prefix, mayDelete
 	if err != nil {
 		return fmt.Errorf("list nftables chains: %w", err)
 	}
-	fingerprint, exists, right := tableFingerprint(of), false, false
+	fingerprint, exists, right := k.tableFingerprint(of), false, false
 	for _, ch := range chains {
 		if ch.Table.Name == t.Name {
 			exists = true
@@ -94,7 +99,7 @@ func (k *kernel) syncPrefixTable(t *nftables.Table, of []netip.Prefix, mayDelete
 // they come from a pod: a process of the machine chose its source address by the
 // route to the service's address, and from there replies would not come back
 // through the overlay.
-func writeMasquerade(c *nftables.Conn, t *nftables.Table, local []netip.Prefix, fingerprint string) error {
+func (k *kernel) writeMasquerade(c *nftables.Conn, t *nftables.Table, local []netip.Prefix, fingerprint string) error {
 	t = c.AddTable(t)
 	accept := nftables.ChainPolicyAccept
 	post := c.AddChain(&nftables.Chain{
@@ -103,15 +108,29 @@ func writeMasquerade(c *nftables.Conn, t *nftables.Table, local []netip.Prefix, 
 	})
 	leaving := c.AddChain(&nftables.Chain{Name: fingerprint, Table: t})
 	redirected := c.AddChain(&nftables.Chain{Name: "led-elsewhere", Table: t})
-	c.AddRule(&nftables.Rule{Table: t, Chain: post, Exprs: []expr.Any{
+	if k.cfg.Datapath.Proxy == ProxyUserspace { // it has to know its clients
+		c.AddRule(&nftables.Rule{Table: t, Chain: post, Exprs: []expr.Any{
+			&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
+			&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte(userspace.Link + "\x00")},
+			&expr.Verdict{Kind: expr.VerdictReturn},
+		}})
+	}
+	byService := [][]expr.Any{{
 		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
 		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(1 << 5), Xor: make([]byte, 4)}, // IPS_DST_NAT
 		&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: make([]byte, 4)},
-		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
-		&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte(cni.LinkPrefix)},
-		&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte("lo\x00")},
-		&expr.Verdict{Kind: expr.VerdictJump, Chain: redirected.Name},
-	}})
+	}}
+	if k.cfg.Datapath.Proxy == ProxyIPVS {
+		byService = append(byService, nft.MatchHandedOver())
+	}
+	for _, match := range byService {
+		c.AddRule(&nftables.Rule{Table: t, Chain: post, Exprs: append(match,
+			&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
+			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte(cni.LinkPrefix)},
+			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte("lo\x00")},
+			&expr.Verdict{Kind: expr.VerdictJump, Chain: redirected.Name},
+		)})
+	}
 	for _, p := range local {
 		c.AddRule(&nftables.Rule{Table: t, Chain: post, Exprs: append(matchPrefix(p, true),
 			&expr.Verdict{Kind: expr.VerdictJump, Chain: leaving.Name})})
@@ -156,9 +175,9 @@ func matchPrefix(p netip.Prefix, source bool) []expr.Any {
 const rulesVersion = "3"
 
 // tableFingerprint returns the name of the chain that marks a table for these
-// prefixes.
-func tableFingerprint(local []netip.Prefix) string {
-	text := fmt.Sprint(rulesVersion, local)
+// prefixes and this mode of the proxy.
+func (k *kernel) tableFingerprint(local []netip.Prefix) string {
+	text := fmt.Sprint(rulesVersion, local, k.cfg.Datapath.Proxy)
 	h := uint64(14695981039346656037) // FNV-1a
 	for _, b := range []byte(text) {
 		h = (h ^ uint64(b)) * 1099511628211
@@ -167,6 +186,9 @@ func tableFingerprint(local []netip.Prefix) string {
 }
 
 func (k *kernel) dropTables() error {
+	if k.cfg.Datapath.NoNftables {
+		return nil
+	}
 	c, err := k.openNftables()
 	if err != nil {
 		return err

@@ -59,6 +59,8 @@ type Config struct {
 	// Other is set if another network plugin connects the pods. Then only Local
 	// is kept, and the rest of an earlier run is removed.
 	Other bool
+	// Datapath is the machine's; default: that with nftables.
+	Datapath Datapath
 	// NetNS is the path of the network namespace to work in; default: the
 	// process's own.
 	NetNS string

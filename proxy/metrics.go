@@ -141,12 +141,12 @@ func (m *healthMonitor) healthHandler() http.Handler {
 	return mux
 }
 
-func (m *healthMonitor) metricsHandler() http.Handler {
+func (m *healthMonitor) metricsHandler(mode string) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", m.kit.Metrics.Handler(m.syncs, m.programming, m.lastSync))
 	mux.HandleFunc("GET /healthz", m.serveLive)
 	mux.HandleFunc("GET /proxyMode", func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = fmt.Fprint(w, "nftables") // the client may be gone
+		_, _ = fmt.Fprint(w, mode) // the client may be gone
 	})
 	return mux
 }

@@ -7,6 +7,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,6 +54,8 @@ type Backend interface {
 type Config struct {
 	Kit     component.Kit
 	Backend Backend
+	// Mode names the Backend for who asks /proxyMode; default: nftables.
+	Mode string
 	// View has the health of the peers; nil: all are alive.
 	View member.View
 	// Ports has the host ports of this machine's pods; nil: there are none.
@@ -202,7 +205,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 	watch.Go(func() {
 		p.serveHTTP(ctx, func(ctx context.Context) (net.Listener, error) { return p.cfg.Listen(ctx, HealthPort) }, p.monitor.healthHandler())
 	})
-	watch.Go(func() { p.serveHTTP(ctx, p.cfg.Metrics, p.monitor.metricsHandler()) })
+	watch.Go(func() { p.serveHTTP(ctx, p.cfg.Metrics, p.monitor.metricsHandler(cmp.Or(p.cfg.Mode, "nftables"))) })
 	l := newSyncLoop(p)
 	defer l.health.closeAll()
 	timer := time.NewTimer(0)

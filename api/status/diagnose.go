@@ -21,6 +21,9 @@ const (
 	networkUnavailable = "NetworkUnavailable"
 	// PartsFailing is True while parts of the peer do not run.
 	PartsFailing = "PeerPartsFailing"
+	// UserspaceProxy is True while the daemon forwards Services itself. That is no trouble, but
+	// its message says what does not work.
+	UserspaceProxy = "UserspaceProxy"
 )
 
 // Diagnose derives from the facts in m, at the time now, Healthy, Outlook and Tolerates,

@@ -1,0 +1,67 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+
+	"skein.dev/skein/link/stage"
+	"skein.dev/skein/network"
+	"skein.dev/skein/network/ipvs"
+	"skein.dev/skein/network/nft"
+	"skein.dev/skein/network/userspace"
+	"skein.dev/skein/proxy"
+)
+
+// maxForwarded bounds the TCP connections that the daemon forwards in the mode userspace, and as
+// many UDP flows. One more ends the oldest of the address that has most.
+const maxForwarded = 8192
+
+// makeProxyBackend makes what the proxy writes services to. own are the addresses that the peer
+// serves itself.
+func (n *node) makeProxyBackend(own []netip.Addr) (_ proxy.Backend, err error) {
+	table := nft.Config{Own: own, Ports: n.reservedAddresses().Ports, Pods: n.ClusterCIDRs}
+	switch n.datapath.Proxy {
+	case network.ProxyIPVS:
+		return ipvs.New(ipvs.Config{Config: table})
+	case network.ProxyUserspace:
+		n.forwarder, err = userspace.New(userspace.Config{
+			Own: own, Ports: table.Ports, Pods: table.Pods, Services: n.ServiceCIDRs,
+			AdmitConnection: stage.New(maxForwarded).Enter, AdmitFlow: stage.New(maxForwarded).Enter,
+		})
+		return n.forwarder, err
+	default:
+		return nft.New(table)
+	}
+}
+
+// runProxy runs the proxy after it has removed what other modes have left.
+func (n *node) runProxy(ctx context.Context) error {
+	if err := cleanOtherProxyModes(ctx, n.datapath); err != nil {
+		n.log.WarnContext(ctx, "removing what another proxy mode has left failed", "err", err)
+	}
+	if n.forwarder == nil {
+		return n.proxy.Run(ctx)
+	}
+	n.log.WarnContext(ctx, "services are forwarded in user space", "limits", n.datapath.Limits())
+	return errors.Join(n.proxy.Run(ctx), n.forwarder.Clean(ctx))
+}
+
+// cleanOtherProxyModes removes from the kernel the services of all modes but that of d. IPVS takes
+// over the table of nftables, with the connections that it has.
+func cleanOtherProxyModes(ctx context.Context, d network.Datapath) (err error) {
+	if d.Proxy != network.ProxyUserspace {
+		err = userspace.CleanUp("")
+	}
+	if d.Proxy != network.ProxyIPVS {
+		err = errors.Join(err, ipvs.CleanUp(ctx, ""))
+	}
+	if d.Proxy == network.ProxyNftables || d.Proxy == network.ProxyIPVS || d.NoNftables {
+		return err
+	}
+	table, invalid := nft.New(nft.Config{})
+	if invalid != nil {
+		return errors.Join(err, invalid)
+	}
+	return errors.Join(err, table.Clean(ctx))
+}

@@ -1,0 +1,41 @@
+package daemon
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/network"
+)
+
+func TestAnUnknownProxyModeIsRefusedWithTheKnownOnes(t *testing.T) {
+	c := DefaultConfig()
+	c.ProxyMode = "iptables"
+	if err := c.checkNetwork(); err == nil || !strings.Contains(strings.Join(hint.Of(err), ""), "nftables, ipvs or userspace") {
+		t.Errorf("got %v with the hints %q", err, hint.Of(err))
+	}
+}
+
+func TestUsersAreToldWhatUserspaceCannotDo(t *testing.T) {
+	d := network.Datapath{Proxy: network.ProxyUserspace, NoNftables: true}
+	if got := adviseMachine(DefaultConfig(), machineFacts{datapath: d}); !slices.Equal(got, []string{d.Limits()}) || !strings.Contains(got[0], "NetworkPolicy") {
+		t.Errorf("the advice is %q", got)
+	}
+	var node []corev1.NodeCondition
+	for i, step := range []struct {
+		limits string
+		writes corev1.ConditionStatus
+	}{{"", ""}, {d.Limits(), corev1.ConditionTrue}, {d.Limits(), ""}, {"", corev1.ConditionFalse}, {"", ""}} {
+		var got corev1.ConditionStatus
+		if written := userspaceCondition(step.limits, node, time.Now()); len(written) > 0 {
+			node, got = written, written[0].Status
+		}
+		if got != step.writes {
+			t.Errorf("start %d writes the condition %q, want %q", i, got, step.writes)
+		}
+	}
+}
