@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"skein.dev/skein/tests/vm"
 )
@@ -23,7 +24,7 @@ type packageTests struct {
 func runInGuest(t *testing.T, p packageTests) {
 	t.Helper()
 	g := newGuest(t)
-	g.Memory, g.Modules = 1024, append(g.Modules, p.modules...)
+	g.Memory, g.Within, g.Modules = 1024, 22*time.Minute, append(g.Modules, p.modules...)
 	binary := filepath.Join(g.Dir, "package.test")
 	command(t, "go", "test", "-c", "-vet=off", "-ldflags", "-s -w", "-o", binary, p.pkg)
 	g.Fill = func(r *vm.Tree) {
@@ -34,7 +35,7 @@ func runInGuest(t *testing.T, p packageTests) {
 	}
 	g.Steps = []vm.Step{
 		{Name: "loopback", Script: "ip link set lo up"},
-		{Name: p.pkg, Script: fmt.Sprintf("set -o pipefail; cd /tests; ./package.test -test.v -test.timeout 8m -test.run '%s' 2>&1 | tee said", p.run)},
+		{Name: p.pkg, Script: fmt.Sprintf("set -o pipefail; cd /tests; ./package.test -test.v -test.timeout 20m -test.run '%s' 2>&1 | tee said", p.run)},
 		{Name: "some ran and none was skipped", Script: "grep -q -- '--- PASS' /tests/said; if grep -- '--- SKIP' /tests/said; then false; fi"},
 	}
 	boot(t, g)

@@ -179,8 +179,8 @@ func TestVMAKernelWithoutWhatAPeerNeedsIsRefused(t *testing.T) {
 	g.Modules = nil
 	g.Fill = func(r *vm.Tree) { r.File("bin/skein", skein) }
 	g.Steps = []vm.Step{
-		{Name: "up", Script: "ip link set lo up; if skein up --detach --name guest --address 127.0.0.1 2>said; then false; fi; cat said; " +
-			"for m in overlay nf_tables veth vxlan; do grep -q \"modprobe $m\" said; done; [ $(grep -c ^skein: said) = 1 ]; [ ! -e /var/lib/skein ]"},
+		{Name: "up", Script: "ip link set lo up; if skein up --detach --name guest --address 127.0.0.1 --proxy-mode ipvs 2>said; then false; fi; cat said; " +
+			"for m in overlay nf_tables ip_vs_rr veth vxlan; do grep -q \"modprobe $m\" said; done; [ $(grep -c ^skein: said) = 1 ]; [ ! -e /var/lib/skein ]"},
 	}
 	boot(t, g)
 }
