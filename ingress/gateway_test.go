@@ -15,6 +15,11 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -304,4 +309,23 @@ func TestAClassWithAnAddressHasItsIngressesToItself(t *testing.T) {
 		}
 		return err
 	})
+}
+
+func TestClientsOfGRPCAreRefusedInTheirOwnTerms(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t, onePeer, `
+Gateway ns/gw: {gatewayClassName: skein, listeners: [{name: http, port: 80, protocol: HTTP}]}
+GRPCRoute ns/r: {parentRefs: [{name: gw}], rules: [{matches: [{method: {service: shop}}], backendRefs: [{name: missing, port: 80}]}]}`)
+	m.startPeer(t, "n1")
+	conn, err := grpc.NewClient(m.findPort(t, "ns/gw-skein", "tcp-80"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	for method, want := range map[string]codes.Code{"/other/Get": codes.Unimplemented, "/shop/Get": codes.Unavailable} {
+		err := conn.Invoke(t.Context(), method, &emptypb.Empty{}, &emptypb.Empty{})
+		if status.Code(err) != want || !strings.Contains(err.Error(), "route") {
+			t.Errorf("%s: %v, want %s", method, err, want)
+		}
+	}
 }
