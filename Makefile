@@ -67,7 +67,7 @@ nightly: test-vm clients ecosystem gateway conformance conformance-storage chaos
 	NIGHTLY=1 $(GOTEST) -run TestLargeMesh ./gossip
 	NIGHTLY=1 $(GOTEST) -timeout 10m -count 1 -run TestAHumanWhoIsWrong ./tests/e2e # it shows that the test of fencing would see two writers
 	$(AS_BUILT) $(GO) run ./tests/chaos -unfenced # and so would chaos
-	NIGHTLY=1 $(GOTEST) -timeout 15m -count 1 -run 'TheShop|WithAWitness|EnoughFullPeers' ./tests/e2e
+	NIGHTLY=1 $(GOTEST) -timeout 15m -count 1 -run 'TheShop|WithAWitness|EnoughFullPeers|VirtualAddress' ./tests/e2e
 	FIVE_PEERS=1 $(GOTEST) -timeout 15m -count 1 -run TestAnUpgradeLoses ./tests/e2e
 	cd tests/logstores && $(GOTEST) -count 1 .
 

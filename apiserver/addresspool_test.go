@@ -9,6 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/setting"
+	"skein.dev/skein/api/store"
 	"skein.dev/skein/apiserver/servertest"
 )
 
@@ -40,7 +42,9 @@ func TestAPoolHasNoAddressOfSomebodyElse(t *testing.T) {
 	if err := create("first", "192.0.2.64/28"); err != nil {
 		t.Fatal(err)
 	}
+	setVIP(t, f, "192.0.2.50")
 	for addresses, want := range map[string]string{
+		"192.0.2.48/30":                   "overlaps 192.0.2.50, the virtual address of the API",
 		"10.96.0.128/25":                  "overlaps 10.96.0.0/24, a range of cluster addresses",
 		"192.0.2.0/28":                    "overlaps 192.0.2.11, the address of machine n1",
 		"192.0.2.79-192.0.2.99":           "overlaps 192.0.2.64/28 of the pool first",
@@ -50,6 +54,43 @@ func TestAPoolHasNoAddressOfSomebodyElse(t *testing.T) {
 	} {
 		if err := create("second", addresses); !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), "spec.addresses[0]") || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want it refused: %s", addresses, err, want)
+		}
+	}
+}
+
+func setVIP(t *testing.T, f *servertest.Server, address string) {
+	t.Helper()
+	if _, err := f.Store.Propose(t.Context(), store.Txn{Ops: []store.Op{{Key: setting.Key(setting.VIP), Value: []byte(address)}}}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestNoServiceHasTheVirtualAddressOfTheAPI(t *testing.T) {
+	const vip = "192.0.2.50"
+	f := servertest.Start(t)
+	setVIP(t, f, vip)
+	services := f.Admin.CoreV1().Services("default")
+	svc, err := services.Create(t.Context(), &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Name: "web"},
+		Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Ports: []corev1.ServicePort{{Port: 80}}},
+	}, metav1.CreateOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for by, edit := range map[string]func(*corev1.Service){
+		"externalIPs":    func(s *corev1.Service) { s.Spec.ExternalIPs = []string{vip} },
+		"loadBalancerIP": func(s *corev1.Service) { s.Spec.LoadBalancerIP = vip },
+		"annotation": func(s *corev1.Service) {
+			s.Annotations = map[string]string{"mesh.skein.dev/addresses": "2001:db8::1, " + vip}
+		},
+		"status": func(s *corev1.Service) { s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: vip}} },
+	} {
+		next, update := svc.DeepCopy(), services.Update
+		if edit(next); by == "status" {
+			update = services.UpdateStatus
+		}
+		if _, err := update(t.Context(), next, metav1.UpdateOptions{}); !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "virtual address") {
+			t.Errorf("by %s: got %v, want it forbidden", by, err)
 		}
 	}
 }

@@ -36,6 +36,7 @@ import (
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
 	"skein.dev/skein/api/sealkey"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/api/tokenkey"
 	"skein.dev/skein/apiserver/access"
 	"skein.dev/skein/apiserver/aggregation"
@@ -188,6 +189,7 @@ func (s *Server) newAdmission(c *genericapiserver.RecommendedConfig) (admission.
 		CRDs:   func() ([]*apiextensionsv1.CustomResourceDefinition, error) { return s.crds.List(labels.Everything()) },
 		Client: c.LoopbackClientConfig, Informers: s.Informers,
 		Authorizer: s.access.Authorizer, RBAC: s.access.RBAC, Version: c.EffectiveVersion, PodCIDRs: s.cfg.PodCIDRs,
+		VIP: func() netip.Addr { return setting.FindVIP(s.cfg.Store.Local()) },
 	})
 }
 

@@ -22,6 +22,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
 )
 
@@ -48,7 +49,7 @@ func newKubeconfig(c Config) *cobra.Command {
 		Use:   "kubeconfig",
 		Short: "Print a kubeconfig for use on other machines, with all peers in it",
 		Long: "kubeconfig prints a kubeconfig that works from anywhere the peers are reached. It has a context for each: " +
-			"when one is away, take another (--context NAME).\n\n" +
+			"when one is away, take another (--context NAME). If the API has a virtual address (skein setting list), the context vip is the current one.\n\n" +
 			"With --user it is for that user, by a new key that nobody else has. The user may do nothing until roles are bound to " +
 			"the name or to a group, as the examples do; unbind them to end it, for a certificate cannot be taken back.\n\n" +
 			"Without --user it has the credentials that are used here. On a peer those are the administrator's: whoever has them may do everything.",
@@ -151,7 +152,7 @@ func requestCertificate(ctx context.Context, client kubernetes.Interface, user u
 }
 
 // printKubeconfig prints a kubeconfig with a context for each peer. The current context
-// is that of a peer that answers now.
+// is that of the virtual address, or else of a peer that answers now.
 func (c Config) printKubeconfig(ctx context.Context, cfg *rest.Config, user string, client identity.Pair) error {
 	known := rest.CopyConfig(cfg)
 	if err := rest.LoadTLSFiles(known); err != nil {
@@ -175,6 +176,12 @@ func (c Config) printKubeconfig(ctx context.Context, cfg *rest.Config, user stri
 		})
 		if p.Name == mesh.Answered {
 			out.Current = p.Name
+		}
+	}
+	if vip := mesh.VIP; vip != nil {
+		out.Endpoints = append(out.Endpoints, identity.Endpoint{Name: setting.VIP, Server: "https://" + vip.Address})
+		if vip.Peer != "" {
+			out.Current = setting.VIP
 		}
 	}
 	full, err := out.Config()

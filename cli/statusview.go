@@ -64,6 +64,9 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 			notes = append(notes, fmt.Sprintf("%s forwards Services in user space (`skein status %s`)", p.Name, p.Name))
 		}
 	}
+	if vip := m.VIP; vip != nil {
+		notes = append(notes, cmp.Or(vip.Peer, "no peer")+" answers at "+vip.Address)
+	}
 	if b := m.Backups; b != nil && !b.Newest.IsZero() {
 		notes = append(notes, "newest backup "+formatAge(b.Newest, now)+" ago")
 	}

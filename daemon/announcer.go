@@ -6,13 +6,13 @@ import (
 	"skein.dev/skein/proxy/announce"
 )
 
-// makeAnnouncer makes what answers for addresses of pools. Only full peers do: who answers is a
-// record of the store, and each lease a read of it.
+// makeAnnouncer makes what answers for addresses of pools and for that of the API. Only full
+// peers do: who answers is a record of the store, and each lease a read of it.
 func (p *peer) makeAnnouncer(ctx context.Context) error {
 	kit, err := p.newKits().makeKit(ctx, p.eventSource("announcer"), "system:skein-announcer")
 	if err != nil {
 		return err
 	}
-	p.announcer, err = announce.New(announce.Config{Kit: kit, Store: p.store, View: p.pool, Own: p.Addresses})
+	p.announcer, err = announce.New(announce.Config{Kit: kit, Store: p.store, View: p.pool, Own: p.Addresses, Contacts: p.store.LastContacts, Port: uint16(p.Port)})
 	return err
 }

@@ -40,6 +40,7 @@ type Config struct {
 	ClusterDomain   string
 	Overlay         string        // when pods of different peers speak through a tunnel: package network
 	FencingTime     time.Duration // how long pods that must not run twice outlive the contact with the mesh; 0: they are not ended
+	VIP             string        // the virtual address of the API with which a new mesh begins
 	Zone, Region    string
 	Engine          Engine   // what runs pods here
 	RuntimeEndpoint string   // an external CRI socket; the embedded containerd if empty
@@ -127,6 +128,7 @@ func (c *Config) addClusterFlags(fs *pflag.FlagSet) {
 	fs.Var(textSlice[netip.Prefix]{&c.ServiceCIDRs, netip.ParsePrefix, "cidr"}, "service-cidr", "ranges services get their addresses from (first peer only)")
 	fs.StringVar(&c.ClusterDomain, "cluster-domain", c.ClusterDomain, "domain of the cluster DNS (first peer only)")
 	fs.StringVar(&c.Overlay, "overlay", c.Overlay, "VXLAN between peers: auto where they share no subnet, always where the network drops pod addresses (AWS, Azure, OpenStack), never where it routes them (first peer only)")
+	fs.StringVar(&c.VIP, "vip", c.VIP, "free address of the machines' network at which one peer at a time serves the API; later: skein setting change vip (first peer only)")
 	fs.DurationVar(&c.FencingTime, "fencing-time", c.FencingTime, "how long a StatefulSet's pod runs on without contact to the mesh, before it is ended and runs elsewhere; 0: until somebody says that its machine is off (first peer only)")
 }
 
@@ -155,7 +157,7 @@ func (c *Config) addAPIFlags(fs *pflag.FlagSet) {
 // FirstPeerOnly are the flags that say what all peers of a cluster share: they
 // count when it is made.
 func FirstPeerOnly() []string {
-	return []string{"cluster-cidr", "service-cidr", "cluster-domain", "overlay", "fencing-time"}
+	return []string{"cluster-cidr", "service-cidr", "cluster-domain", "overlay", "fencing-time", "vip"}
 }
 
 // NoteShared remembers which of FirstPeerOnly were given: a joiner whose

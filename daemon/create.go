@@ -26,6 +26,9 @@ func Create(ctx context.Context, c Config, now time.Time) (err error) {
 	if err := checkUnused(c.DataDir); err != nil {
 		return err
 	}
+	if err := c.checkVIPFlag(); err != nil {
+		return err
+	}
 	if err := errors.Join(Check(ctx, c), ProbeEngine(ctx, c)); err != nil {
 		return err
 	}
@@ -98,7 +101,7 @@ func newServerID() member.ServerID { return member.ServerID(uuid.NewString()) }
 func (r *record) describeMachine(c Config) identity.Machine {
 	return identity.Machine{
 		Name: r.Name, ServerID: r.ServerID, Addresses: c.Addresses,
-		ServiceIPs: r.Settings.apiAddresses(), Domain: r.Settings.ClusterDomain,
+		ServiceIPs: r.Settings.apiAddresses(), Domain: r.Settings.ClusterDomain, VIP: r.VIP,
 	}
 }
 

@@ -109,6 +109,8 @@ type record struct {
 	Addresses []netip.Addr   `json:"addresses,omitempty"`
 	Settings  settings       `json:"settings"`
 	PodCIDRs  []netip.Prefix `json:"podCIDRs"`
+	// VIP is the virtual address of the API as this peer last knew it.
+	VIP netip.Addr `json:"vip,omitzero"`
 	// Seeds are the other peers as this one last knew them.
 	Seeds []identity.PeerAddress `json:"seeds,omitempty"`
 }

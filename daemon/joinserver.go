@@ -23,6 +23,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/peerid"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/identity"
@@ -401,6 +402,9 @@ func (s *joinServer) isGone(p v1alpha1.Peer) bool {
 // would reach the other. Peers without pods may share one, each
 // with ports of its own.
 func (s *joinServer) checkAddresses(req identity.JoinRequest, known []v1alpha1.Peer) error {
+	if vip := setting.FindVIP(s.store.Local()); vip.IsValid() && slices.Contains(req.Addresses, vip) {
+		return &refusal{code: http.StatusConflict, message: fmt.Sprintf("address %s: it is the virtual address of the API", vip), hint: "give the machine another"}
+	}
 	for _, p := range known {
 		if p.Name == string(req.Name) || p.Spec.ServerID == string(req.ServerID) {
 			continue

@@ -30,6 +30,7 @@ type joinTokens struct {
 	keyring *liveKeyring
 	store   store.Store
 	at      string // where machines that join reach this peer
+	port    int    // of the API
 }
 
 // errNoToken says that there is no token of an ID.
@@ -163,7 +164,11 @@ func (t *joinTokens) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		var token identity.Token
 		token, err = t.createToken(r.Context(), uses, ttl, tokenClass{worker: r.URL.Query().Get("worker") == "true", witness: r.URL.Query().Get("witness") == "true"})
-		answer = identity.NewTokenReply{Token: token.String(), Address: t.at}
+		reply := identity.NewTokenReply{Token: token.String(), Address: t.at}
+		if vip := describeVIP(t.store.Local(), t.port); vip != nil && vip.Peer != "" {
+			reply.Address = vip.Address // good for as long as the token is
+		}
+		answer = reply
 	case http.MethodDelete:
 		if err = t.revokeToken(r.Context(), r.URL.Query().Get("id")); err == nil {
 			answer, err = t.listTokens(r.Context())

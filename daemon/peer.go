@@ -220,7 +220,7 @@ func (p *peer) makeGossip(context.Context) error {
 func (p *peer) makeAPI(context.Context) error {
 	var err error
 	log, own := p.log.With("component", "apiserver"), metrics.New(p.version)
-	tokens := &joinTokens{keyring: p.keyring, store: p.store, at: p.ownAddress()}
+	tokens := &joinTokens{keyring: p.keyring, store: p.store, at: p.ownAddress(), port: p.Port}
 	join := &joinServer{
 		self: p.record.Name, keyring: p.keyring, settings: p.record.Settings, store: p.store, level: p.usedLevel, tokens: tokens,
 		members: p.pool, slots: make(chan struct{}, maxJoins), log: p.log.With("component", "join"),
@@ -233,7 +233,7 @@ func (p *peer) makeAPI(context.Context) error {
 	st := &statusServer{
 		self: p.record.Name, cluster: p.keyring.Load().Cluster.ID, store: p.store, pool: p.pool, certs: p.certs,
 		records: p.membership.addressesByName, apiOnly: p.membership.apiOnly, troubles: p.troubles, backups: p.schedule, log: log, fencingTime: p.FencingTime,
-		witnesses: p.witnesses.describeWitnesses,
+		witnesses: p.witnesses.describeWitnesses, port: p.Port,
 	}
 	p.ingressMetrics = ingress.NewMetrics()
 	p.api, err = apiserver.New(apiserver.Config{
@@ -261,7 +261,7 @@ func (p *peer) makeAPI(context.Context) error {
 			{Path: workerPodsPath, Handler: http.HandlerFunc(p.workers.servePods), Open: true},
 			{Path: workerImagesPath + "/", Handler: http.HandlerFunc(p.workers.serveImages), Open: true},
 			{Path: identity.TokensPath, Handler: tokens},
-			{Path: setting.Path, Handler: settingServer{p.store}},
+			{Path: setting.Path, Handler: settingServer{p.store, p.checkVIPIsFree}},
 			{Path: readmitPath, Handler: readmitServer{join}},
 			{Path: statusPath, Handler: st},
 			{Path: rotation.Path, Handler: rotationServer{p}},
@@ -338,7 +338,11 @@ func (p *peer) makeOwnNode(ctx context.Context) error {
 	if err := p.makeAnnouncer(ctx); err != nil {
 		return err
 	}
-	return p.makeNode(ctx, p.newKits)
+	if err := p.makeNode(ctx, p.newKits); err != nil {
+		return err
+	}
+	p.proxyVIP(p.record.VIP) // before the proxy runs, which would remove it from the kernel
+	return nil
 }
 
 // makeRoles makes scheduler and controllers. They run on the peer that holds the role;

@@ -18,6 +18,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/engine"
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
@@ -123,6 +124,9 @@ func (c *Config) Resume(flags *pflag.FlagSet) error {
 	for _, name := range FixedFlags() {
 		f := flags.Lookup(name)
 		if is := was.Lookup(name).Value.String(); f.Changed && f.Value.String() != is {
+			if name == setting.VIP {
+				return hint.Add(fmt.Errorf("vip %s: it is a setting of the whole mesh now", f.Value), "leave it out; `skein setting change vip ADDRESS` changes it")
+			}
 			return hint.Add(fmt.Errorf("%s %s: it is %s, and stays so: %s", name, f.Value, is, reasons[name]), "leave it out; only a new peer can have another")
 		}
 	}

@@ -1,15 +1,37 @@
 package daemon
 
 import (
+	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
+	"net/netip"
 
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/api/store"
 )
 
 // settingServer reads and changes the settings of the mesh, at setting.Path.
-type settingServer struct{ store store.Store }
+type settingServer struct {
+	store store.Store
+	// checkVIP refuses a virtual address that is somebody's.
+	checkVIP func(context.Context, netip.Addr) error
+}
+
+// checkSetting refuses a value that the setting cannot have, or not in this mesh.
+func (s settingServer) checkSetting(ctx context.Context, name, value string) error {
+	if err := setting.Check(name, value); err != nil || name != setting.VIP || value == setting.None {
+		return err
+	}
+	vip, err := setting.ParseVIP(value)
+	if err == nil {
+		err = s.checkVIP(ctx, vip)
+	}
+	if err != nil {
+		return fmt.Errorf("setting %s %q: %w", name, value, err)
+	}
+	return nil
+}
 
 // ServeHTTP implements http.Handler, behind authorization.
 func (s settingServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -17,7 +39,7 @@ func (s settingServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case http.MethodGet:
 	case http.MethodPut:
 		name, value := r.URL.Query().Get("name"), r.URL.Query().Get("value")
-		if err := setting.Check(name, value); err != nil {
+		if err := s.checkSetting(r.Context(), name, value); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}

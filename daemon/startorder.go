@@ -50,6 +50,7 @@ func (p *peer) listParts() []Part {
 		Part{Name: "guard", Run: p.keepGuard, Restart: true},      // it keeps this daemon, and is kept by it
 		Part{Name: "program", Run: p.proveProgram, Restart: true}, // a new one that is tried: keeps it if all is well
 		Part{Name: "certificates", Run: p.certs.Run, Restart: true},
+		Part{Name: "vip", Run: p.followVIP, Restart: true},                       // before the announcer: it serves the address until that is given back
 		Part{Name: "ease", Run: keepHeapSmall(p.log, p.api.Rest), Restart: true}, // after the start: what that took goes back to the system
 		Part{Name: "goodbye", Run: p.sayGoodbye},                                 // while the others can still hear it
 	)
@@ -88,6 +89,7 @@ func (p *peer) runInformers(ctx context.Context) error {
 func (p *peer) recordSelf(ctx context.Context) error {
 	if p.record.First {
 		p.retryUntilDone(ctx, "write own record", p.tryRecordSelf)
+		p.retryUntilDone(ctx, "record the virtual address of the API", p.recordFirstVIP)
 	}
 	p.retryUntilDone(ctx, "keep own record", func(ctx context.Context) error {
 		return keepRecord(ctx, p.Config, string(p.record.Name), p.peers)

@@ -45,6 +45,7 @@ type statusServer struct {
 	log       *slog.Logger
 
 	fencingTime time.Duration
+	port        int // of the API
 }
 
 func (s *statusServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -59,7 +60,7 @@ func (s *statusServer) collectStatus(ctx context.Context) *status.Mesh {
 	quorum, conditions := s.askPeers(ctx, peers)
 	st := s.store.Status()
 	m := &status.Mesh{
-		Cluster: s.cluster, Answered: string(s.self), Revision: int64(st.Revision),
+		Cluster: s.cluster, Answered: string(s.self), Revision: int64(st.Revision), VIP: describeVIP(s.store.Local(), s.port),
 		Quorum: quorum || st.Frozen != "" && st.Quorum, // a frozen replica never catches up with a read
 		Store: status.Store{
 			Appends: st.Appends, Bytes: st.Bytes, Incarnation: st.Incarnation, Hash: st.Hash, Frozen: st.Frozen,

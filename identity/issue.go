@@ -55,6 +55,8 @@ type Machine struct {
 	Addresses []netip.Addr // the node's own; loopback is added where it belongs
 	// ServiceIPs are the addresses of the Service kubernetes, such as 10.96.0.1.
 	ServiceIPs []netip.Addr
+	// VIP is the virtual address of the API; zero: there is none.
+	VIP netip.Addr
 	// Domain is the cluster's DNS domain; empty means cluster.local.
 	Domain string
 	// Names are further DNS names the API is reached by; may be empty.
@@ -215,8 +217,8 @@ func apiDNSNames(m Machine) []string {
 
 func apiAddresses(m Machine) []netip.Addr {
 	all := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
-	for _, ip := range slices.Concat(m.Addresses, m.ServiceIPs) {
-		if !slices.Contains(all, ip) {
+	for _, ip := range slices.Concat(m.Addresses, m.ServiceIPs, []netip.Addr{m.VIP}) {
+		if ip.IsValid() && !slices.Contains(all, ip) {
 			all = append(all, ip)
 		}
 	}

@@ -150,3 +150,13 @@ func TestAMachinesOwnProgramsKeepTheirPorts(t *testing.T) {
 	p.becomes(t, "ns/git:ssh", "ns/git", "ns/git")
 	p.told(t, "192.0.2.7:22 is a port on which a program of the machine itself listens")
 }
+
+func TestTheVirtualAddressOfTheAPIIsNoServices(t *testing.T) {
+	p := start(t, &lbtest.Kernel{}, true, external("web", "10.96.0.2", "192.0.2.1", 2025), slice("web", "10.1.0.1@p1"))
+	p.becomes(t, "ns/web 10.1.0.1", "ns/web 10.1.0.1")
+	p.proxy.SetVIP(netip.MustParseAddr("192.0.2.1"), netip.MustParseAddrPort("192.0.2.11:6443"))
+	p.becomes(t, "ns/web 10.1.0.1", "the API 192.0.2.11")
+	p.told(t, "AddressNotProxied", "192.0.2.1:80", "virtual address of the API")
+	p.proxy.SetVIP(netip.Addr{}, netip.AddrPort{})
+	p.becomes(t, "ns/web 10.1.0.1", "ns/web 10.1.0.1")
+}

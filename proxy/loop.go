@@ -95,7 +95,7 @@ func (l *syncLoop) syncOnce(ctx context.Context) time.Duration {
 // others.
 func (l *syncLoop) readPeerState() render.Place {
 	at := render.Place{Peer: l.cfg.Kit.Peer, Own: l.cfg.Own, Dead: map[member.Name]bool{}, Reserved: l.cfg.Reserved}
-	at.Reserved.Machines = map[netip.Addr]bool{}
+	at.Reserved.Machines, at.Reserved.VIP = map[netip.Addr]bool{}, l.readVIP().Front.Addr
 	at.Reserved.Ranges = slices.Concat(at.Reserved.Ranges, l.serviceRanges())
 	if node, err := l.speaker.Nodes.Get(string(at.Peer)); err == nil {
 		at.Zone = node.Labels[corev1.LabelTopologyZone]
@@ -134,7 +134,7 @@ func (l *syncLoop) serviceRanges() []netip.Prefix {
 
 func samePeerState(a, b render.Place) bool {
 	return a.Peer == b.Peer && a.Zone == b.Zone && maps.Equal(a.Dead, b.Dead) && maps.Equal(a.Reserved.Machines, b.Reserved.Machines) &&
-		slices.Equal(a.Reserved.Ranges, b.Reserved.Ranges)
+		slices.Equal(a.Reserved.Ranges, b.Reserved.Ranges) && a.Reserved.VIP == b.Reserved.VIP
 }
 
 // markAllDirty has every service synced again.
@@ -250,6 +250,9 @@ func (l *syncLoop) renderService(ctx context.Context, key string) ([]render.Clai
 			at.Reserved.Listening = l.readListeners(time.Now())
 		}
 		want, refused := render.HostPorts(ports, at, &l.claims)
+		if vip := l.readVIP(); len(vip.Backends) > 0 {
+			want = append(want, render.Claim{Service: vip, By: render.ClusterAddress})
+		}
 		return want, refused, nil
 	}
 	namespace, name, _ := strings.Cut(key, "/")

@@ -16,6 +16,7 @@ import (
 	"net/netip"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -93,6 +94,7 @@ type Proxy struct {
 	slices       cache.Indexer
 	synced       []cache.InformerSynced
 	dirty        *component.Dirty[string]
+	vip          atomic.Pointer[lb.Service]
 }
 
 // New registers with the Kit's informers; it starts nothing.

@@ -34,6 +34,7 @@ import (
 )
 
 type peer struct {
+	proxy           *proxy.Proxy
 	checks          sync.Map // health checks' addresses by port
 	client          *fake.Clientset
 	kernel          *lbtest.Kernel
@@ -80,6 +81,7 @@ func startWith(t *testing.T, kernel *lbtest.Kernel, replicaVerified bool, ports 
 	if err != nil {
 		t.Fatal(err)
 	}
+	p.proxy = x
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- x.Run(ctx) }()

@@ -49,6 +49,7 @@ type Store struct {
 	// The other peers.
 	members      *membership
 	peerRPC      *peerRPC
+	calls        lastCalls
 	leader       *leaderTracker
 	roleProgress *roleProgress
 	rolesChanged *broadcast
@@ -276,6 +277,7 @@ func (s *Store) handleCall(ctx context.Context, from member.ServerID, kind callK
 	if !isCallAllowed(kind, from, s.cfg.ServerID) {
 		return nil, errRefused
 	}
+	s.calls.recordCall(from)
 	switch kind {
 	case callPing:
 		return s.reads.replyToPing(payload)

@@ -125,3 +125,14 @@ func Addresses(svc *corev1.Service) []netip.Addr {
 	}
 	return out
 }
+
+// ExternalAddresses returns the addresses outside of the cluster that a Service has or asks for.
+func ExternalAddresses(svc *corev1.Service) []netip.Addr {
+	out := Addresses(svc)
+	for _, text := range slices.Concat(svc.Spec.ExternalIPs, []string{svc.Spec.LoadBalancerIP}, strings.Split(svc.Annotations[AddressesAnnotation], ",")) {
+		if a, err := netip.ParseAddr(strings.TrimSpace(text)); err == nil {
+			out = append(out, a.Unmap())
+		}
+	}
+	return out
+}

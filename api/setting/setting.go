@@ -7,6 +7,7 @@ package setting
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,6 +24,12 @@ const Voters = "voters"
 
 // FullPeers is the number of full peers from which on machines join as workers.
 const FullPeers = "full-peers"
+
+// VIP is the virtual address of the API, for which one peer at a time answers, or None.
+const VIP = "vip"
+
+// None says that the API has no virtual address.
+const None = "none"
 
 // BySize has as many peers vote as the mesh can use, at most five.
 const BySize = "auto"
@@ -56,6 +63,9 @@ func listDefinitions() []definition {
 		// Beyond twenty the store's leader spends a tenth of a core on them: docs/guarantees.md.
 		Setting{Name: FullPeers, Default: "20", Meaning: "from so many full peers on, machines that join become workers: 1 or more"},
 		isPositive,
+	}, {
+		Setting{Name: VIP, Default: None, Meaning: "address of the API for which one peer at a time answers in its network, or none"},
+		func(value string) error { _, err := ParseVIP(value); return err },
 	}, {
 		Setting{Name: Voters, Default: BySize, Meaning: "how many peers vote in the store: 1, 3, 5, or auto, by the size of the mesh"},
 		oneOf(BySize, "1", "3", "5"),
@@ -118,4 +128,22 @@ func Find(v store.View, name string) string {
 		return d.Default
 	}
 	return ""
+}
+
+// ParseVIP reads a value of the setting [VIP]; [None] is the zero address.
+func ParseVIP(value string) (netip.Addr, error) {
+	if value == None {
+		return netip.Addr{}, nil
+	}
+	a, err := netip.ParseAddr(value)
+	if err != nil || !a.IsGlobalUnicast() || a.Is4In6() || a.Zone() != "" {
+		return netip.Addr{}, errors.New("want an IP address that other machines can reach, or none")
+	}
+	return a, nil
+}
+
+// FindVIP returns the virtual address of the API in v, the zero address if there is none.
+func FindVIP(v store.View) netip.Addr {
+	a, _ := ParseVIP(Find(v, VIP)) // Find has checked it
+	return a
 }

@@ -38,12 +38,22 @@ type Mesh struct {
 	// Answered names the peer this status comes from; empty: no peer answered,
 	// and all there is comes from the machine where the question was asked.
 	Answered string `json:"answered"`
+	// VIP is nil if the API has no virtual address.
+	VIP *VIP `json:"vip,omitempty"`
 	// Backups is nil if the mesh makes none by itself.
 	Backups *Backups `json:"backups,omitempty"`
 	// Rotation says how far the replacement of the mesh's keys is while it is under way.
 	Rotation string `json:"rotation,omitempty"`
 	// Store holds figures of the answering peer's log, for benchmarks.
 	Store Store `json:"store"`
+}
+
+// VIP is the virtual address of the API.
+type VIP struct {
+	// Address is host:port.
+	Address string `json:"address"`
+	// Peer answers there; empty: none does.
+	Peer string `json:"peer"`
 }
 
 // Machines returns the peers and after them the witnesses.

@@ -63,6 +63,9 @@ func (c Config) listForeignRanges(pool string) (out []foreignRange) {
 			out = append(out, foreignRange{netipx.IPRangeFrom(a, a), fmt.Sprintf("%s, the address of machine %s", a, name)})
 		}
 	}
+	if vip := c.findVIP(); vip.IsValid() {
+		out = append(out, foreignRange{netipx.IPRangeFrom(vip, vip), vip.String() + ", the virtual address of the API"})
+	}
 	for _, p := range c.PodCIDRs {
 		prefix(p, "the range of pods")
 	}

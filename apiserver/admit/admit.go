@@ -56,6 +56,8 @@ type Config struct {
 	PodSecurity *podsecurityconfig.PodSecurityConfiguration
 	// PodCIDRs are the cluster's ranges for pods, which no pool of addresses may have.
 	PodCIDRs []netip.Prefix
+	// VIP returns the virtual address of the API, which no pool or Service may have; it may be nil.
+	VIP func() netip.Addr
 	// Plugins enables and disables plugins.
 	Plugins Plugins
 }
@@ -102,6 +104,7 @@ func (c *Config) listRules() []*rule {
 		{plugin: "DefaultIngressClass", mutate: c.defaultIngressClass, operations: create},
 		{plugin: "DenyServiceExternalIPs", optional: true, validate: denyServiceExternalIPs, operations: both},
 		{validate: c.checkAddressPool, operations: both},
+		{validate: c.protectVIP, operations: both},
 		{validate: c.authorizePolicyParams, operations: both},  // upstream: registry of admission policies
 		{validate: c.checkDeviceAdminAccess, operations: both}, // upstream: registry of resourceclaims
 		{validate: c.authorizeClaimStatus, operations: update}, // upstream: registry of resourceclaims

@@ -63,6 +63,8 @@ type Config struct {
 	Version    compatibility.EffectiveVersion
 	// PodCIDRs are the cluster's ranges for pods.
 	PodCIDRs []netip.Prefix
+	// VIP returns the virtual address of the API.
+	VIP func() netip.Addr
 }
 
 // builder makes the plugins of upstream's.
@@ -97,7 +99,7 @@ func New(ctx context.Context, c Config) (admission.Interface, error) {
 	rationed.always = files[quotaPlugin] != nil // it may limit what no quota names
 	chosen := []admission.Interface{admit.Chain(admit.Config{
 		Reader: c.Objects, Authorizer: c.Authorizer, RBAC: c.RBAC, Resource: b.resourceOf, PodSecurity: security, Plugins: plugins,
-		PodCIDRs: c.PodCIDRs,
+		PodCIDRs: c.PodCIDRs, VIP: c.VIP,
 	})}
 	for _, p := range []struct {
 		name string

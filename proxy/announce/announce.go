@@ -1,8 +1,9 @@
-// Package announce has each address of a pool answered for by one peer, in whose network clients
-// and routers then find it. Any peer takes the traffic: package proxy sees to that.
+// Package announce has each address of a pool, and the virtual address of the API, answered for by
+// one peer, in whose network clients and routers then find it. Any peer takes the traffic: package
+// proxy sees to that.
 //
-// Its invariant: it answers only while package owner allows it. While there is no pool, it waits for
-// one and does nothing else.
+// Its invariant: it answers only while package owner allows it. While there is no such address, it
+// waits for one and does nothing else.
 package announce
 
 import (
@@ -25,6 +26,7 @@ import (
 	"skein.dev/skein/api/addresspool"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/network/neighbor"
 	"skein.dev/skein/proxy/owner"
@@ -38,13 +40,18 @@ type Store interface {
 	Watch(prefix string, exact bool, rev store.Revision) (store.Watch, error)
 }
 
-// Config configures an Announcer. All but Own is required.
+// Config configures an Announcer. Kit, Store and View are required.
 type Config struct {
 	Kit   component.Kit
 	Store Store
 	View  member.View
 	// Own are the machine's addresses in the cluster.
 	Own []netip.Addr
+	// Contacts returns when the store last heard from the peers that it should hear from, and
+	// whether this peer is its leader. One that is overdue is probed at the TCP port Port. Without
+	// Contacts the addresses of a lost peer move only when its Node is not Ready.
+	Contacts func() (map[member.Name]time.Time, bool)
+	Port     uint16
 }
 
 // Announcer answers for the addresses that are this peer's.
@@ -57,7 +64,7 @@ type Announcer struct {
 	pools    cache.Indexer
 	synced   []cache.InformerSynced
 	changed  chan struct{} // holds at most one
-	active   atomic.Bool   // there are pools, or records of owners
+	active   atomic.Bool   // there are addresses, or records of owners
 
 	mu      sync.Mutex // guards the field below
 	machine *owner.Machine
@@ -78,13 +85,13 @@ func New(c Config) (*Announcer, error) {
 	}
 	wakeIfActive := func(any) {
 		if a.active.Load() {
-			a.signalChange()
+			a.Wake()
 		}
 	}
 	for _, in := range []struct {
 		informer cache.SharedIndexInformer
 		wake     func(any)
-	}{{pools, func(any) { a.signalChange() }}, {core.Services().Informer(), wakeIfActive}, {core.Nodes().Informer(), wakeIfActive}, {endpoints, wakeIfActive}} {
+	}{{pools, func(any) { a.Wake() }}, {core.Services().Informer(), wakeIfActive}, {core.Nodes().Informer(), wakeIfActive}, {endpoints, wakeIfActive}} {
 		reg, err := in.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 			AddFunc: in.wake, UpdateFunc: func(_, now any) { in.wake(now) }, DeleteFunc: in.wake,
 		})
@@ -96,7 +103,8 @@ func New(c Config) (*Announcer, error) {
 	return a, nil
 }
 
-func (a *Announcer) signalChange() {
+// Wake makes the announcer look at the store again: the setting [setting.VIP] has changed.
+func (a *Announcer) Wake() {
 	select {
 	case a.changed <- struct{}{}:
 	default:
@@ -127,18 +135,20 @@ func (a *Announcer) Run(ctx context.Context) error {
 	}
 }
 
-// isNeeded reports whether there are pools, or owners of addresses that were of one.
+// isNeeded reports whether there are addresses to answer for, or owners of former ones.
 func (a *Announcer) isNeeded() bool {
-	return len(a.pools.ListKeys()) > 0 || a.cfg.Store.Local().Count(ownerKeys, "") > 0
+	view := a.cfg.Store.Local()
+	return len(a.pools.ListKeys()) > 0 || setting.FindVIP(view).IsValid() || len(readRecords(view)) > 0
 }
 
 // Times of the loop.
 const (
-	soon        = 50 * time.Millisecond // while something is about to begin
-	repeatEvery = time.Minute           // of announcements, and of the look at the interfaces
+	soon        = 50 * time.Millisecond  // while something is about to begin
+	lookEvery   = 500 * time.Millisecond // while this peer has addresses
+	repeatEvery = time.Minute            // of announcements, and of the look at the interfaces
 )
 
-// answerForAddresses has this peer answer for what is its own until ctx ends or no pool is left.
+// answerForAddresses has this peer answer for what is its own until ctx ends or no address is left.
 func (a *Announcer) answerForAddresses(ctx context.Context) error {
 	w, err := a.cfg.Store.Watch(ownerKeys, false, a.cfg.Store.Local().Revision())
 	if err != nil {
@@ -155,10 +165,13 @@ func (a *Announcer) answerForAddresses(ctx context.Context) error {
 				cancel(err)
 				return
 			}
-			a.signalChange()
+			a.Wake()
 		}
 	})
 	work.Go(func() { a.keepLeases(ctx) })
+	if a.cfg.Contacts != nil {
+		work.Go(func() { a.findSilentPeers(ctx) })
+	}
 	h := &herald{responder: neighbor.New(neighbor.Config{MayAnswer: a.mayAnswer, Own: a.cfg.Own, Log: a.log}), log: a.log, tell: a.tellUsers}
 	defer h.responder.Close()
 	defer a.giveBack(ctx)
@@ -194,7 +207,7 @@ func (a *Announcer) listHeld() []netip.Addr {
 }
 
 // readCluster returns what the choice of owners depends on.
-func (a *Announcer) readCluster() (owner.Cluster, error) {
+func (a *Announcer) readCluster(view store.View) (owner.Cluster, error) {
 	services, err := a.services.List(labels.Everything())
 	if err != nil {
 		return owner.Cluster{}, fmt.Errorf("list services: %w", err)
@@ -203,7 +216,10 @@ func (a *Announcer) readCluster() (owner.Cluster, error) {
 	if err != nil {
 		return owner.Cluster{}, fmt.Errorf("list nodes: %w", err)
 	}
+	vip := setting.FindVIP(view)
+	silent, back := readSilent(view)
 	return owner.Cluster{
+		Silent: silent, Back: back, VIP: vip, VIPOwner: FindOwner(view, vip),
 		Pools: addresspool.List(a.pools), Services: services, Nodes: nodes, Peers: a.cfg.View.Peers(),
 		Slices: func(svc *corev1.Service) []*discoveryv1.EndpointSlice {
 			all, _ := component.Slices(a.slices, svc.Namespace+"/"+svc.Name) // the index is there

@@ -52,7 +52,7 @@ func startMachine(t *testing.T, name member.Name, at string, client *nstest.NS, 
 		return err
 	})
 	a, err := announce.New(announce.Config{
-		Kit:   component.Kit{Peer: name, Informers: all, Recorder: &events.FakeRecorder{}, Log: slog.New(slog.DiscardHandler)},
+		Kit:   newKit(name, all),
 		Store: s, View: view, Own: []netip.Addr{netip.MustParsePrefix(at).Addr()},
 	})
 	if err != nil {
@@ -99,14 +99,12 @@ type listOnly struct{ *cache.ListWatch }
 // IsWatchListSemanticsUnSupported tells client-go's reflectors to list and then watch.
 func (listOnly) IsWatchListSemanticsUnSupported() bool { return true }
 
-func TestAnAddressIsGivenToTheNextPeer(t *testing.T) {
-	client := nstest.New(t)
-	client.Bridge(t, "lan")
-	client.Address(t, "lan", "192.0.2.9/24")
+func newKit(name member.Name, all informers.SharedInformerFactory) component.Kit {
+	return component.Kit{Peer: name, Informers: all, Recorder: &events.FakeRecorder{}, Log: slog.New(slog.DiscardHandler)}
+}
 
-	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "web"}, Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer}}
-	svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: address.String()}}
-	objects := []runtime.Object{svc}
+// newInformers returns those of a cluster with the objects, a pool, and the Nodes a and b.
+func newInformers(objects ...runtime.Object) informers.SharedInformerFactory {
 	for _, name := range []string{"a", "b"} {
 		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}
 		n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
@@ -122,6 +120,17 @@ func TestAnAddressIsGivenToTheNextPeer(t *testing.T) {
 			WatchFuncWithContext: func(context.Context, metav1.ListOptions) (watch.Interface, error) { return watch.NewFake(), nil },
 		}}, &v1alpha1.AddressPool{}, 0, cache.Indexers{})
 	})
+	return all
+}
+
+func TestAnAddressIsGivenToTheNextPeer(t *testing.T) {
+	client := nstest.New(t)
+	client.Bridge(t, "lan")
+	client.Address(t, "lan", "192.0.2.9/24")
+
+	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "web"}, Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer}}
+	svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: address.String()}}
+	all := newInformers(svc)
 
 	s, view := memstore.New(), membertest.New("a", "b")
 	machines := map[member.Name]*machine{

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"skein.dev/skein/network/neighbor"
-	"skein.dev/skein/proxy/owner"
 )
 
 // herald tells the network which addresses are here: three times when one has come, because a
@@ -43,7 +42,7 @@ func (h *herald) announceHeld(ctx context.Context, held []netip.Addr, may func(n
 		}
 		h.listened, h.looked = held, time.Now()
 	}
-	told, wait := map[netip.Addr]announced{}, owner.RenewEvery
+	told, wait := map[netip.Addr]announced{}, lookEvery
 	for _, a := range held {
 		was := h.told[a]
 		if !may(a) {

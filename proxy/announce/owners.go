@@ -24,7 +24,7 @@ func readRecords(v store.View) map[netip.Addr]owner.Record {
 	for kv := range v.Ascend(ownerKeys, "") {
 		a, err := netip.ParseAddr(strings.TrimPrefix(kv.Key, ownerKeys))
 		if err != nil {
-			continue // nobody writes such a key
+			continue // one of silentKeys
 		}
 		name, _, _ := strings.Cut(string(kv.Value), " ")
 		out[a] = owner.Record{Peer: member.Name(name), Revision: int64(kv.ModRevision)}
@@ -32,17 +32,21 @@ func readRecords(v store.View) map[netip.Addr]owner.Record {
 	return out
 }
 
+// FindOwner returns the peer that is on record as answering for an address, "" if none is.
+func FindOwner(v store.View, a netip.Addr) member.Name { return readRecords(v)[a].Peer }
+
 // changeOwners takes addresses and gives them back, as package owner plans it.
 func (a *Announcer) changeOwners(ctx context.Context) {
 	if a.cfg.Kit.ReplicaVerified != nil && !a.cfg.Kit.ReplicaVerified() {
 		return // what it shows may be old
 	}
-	c, err := a.readCluster()
+	view := a.cfg.Store.Local()
+	c, err := a.readCluster(view)
 	if err != nil {
 		a.log.DebugContext(ctx, "cannot decide who answers for addresses", "err", err)
 		return
 	}
-	facts := owner.Facts{Records: readRecords(a.cfg.Store.Local()), Want: c.Wants(), Present: c.ListPresent()}
+	facts := owner.Facts{Records: readRecords(view), Want: c.Wants(), Present: c.ListPresent()}
 	a.mu.Lock()
 	ops := a.machine.Plan(facts, time.Now())
 	a.mu.Unlock()

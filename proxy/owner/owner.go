@@ -1,4 +1,5 @@
-// Package owner decides which peer answers for an address of a pool, and for how long it may.
+// Package owner decides which peer answers for an address of a pool or for the virtual address
+// of the API, and for how long it may.
 //
 // The store has a record for each address with the peer that answers for it. That peer reads it
 // again and again, and each linearizable read that shows it allows the peer to answer for
@@ -22,9 +23,10 @@ import (
 )
 
 const (
-	// LeaseTime is for how long a peer may answer after it began to read that it is the owner. It
-	// leaves room for an election of the store's leader, which takes a second.
-	LeaseTime = 2 * time.Second
+	// LeaseTime is for how long a peer may answer after it began to read that it is the owner. An
+	// election of the store's leader takes longer. The owner then answers nobody for a moment, which
+	// costs little: it stays the owner, and who knows the way goes on. All peers must have the same.
+	LeaseTime = 700 * time.Millisecond
 	// RenewEvery is how often an owner reads.
 	RenewEvery = LeaseTime / 4
 	// TakeoverWait is how long after it replaced a lost owner a peer begins to answer. Clocks may

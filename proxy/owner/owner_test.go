@@ -186,7 +186,7 @@ func TestTwoPeersNeverAnswerForOneAddress(t *testing.T) {
 		steps := map[string]func(){
 			"a moment": func() { w.pass(t, time.Duration(rapid.IntRange(1, 20).Draw(t, "moment"))*10*time.Millisecond) },
 			"a while": func() {
-				if w.pass(t, time.Duration(rapid.IntRange(1, 250).Draw(t, "while"))*10*time.Millisecond) {
+				if w.pass(t, time.Duration(rapid.IntRange(1, 90).Draw(t, "while"))*10*time.Millisecond) {
 					answered++
 				}
 			},

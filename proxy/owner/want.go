@@ -2,6 +2,7 @@ package owner
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"net/netip"
 	"slices"
@@ -34,15 +35,21 @@ type Cluster struct {
 	Nodes    []*corev1.Node
 	Slices   func(svc *corev1.Service) []*discoveryv1.EndpointSlice
 	Peers    []member.Peer
+	// Silent are the peers that the store's leader does not reach. That is known seconds before
+	// their Nodes say so. Back are those that were a moment ago.
+	Silent, Back []member.Name
+	// VIP is the virtual address of the API, zero if there is none; VIPOwner has it now.
+	VIP      netip.Addr
+	VIPOwner member.Name
 }
 
-// ListPresent returns the full peers that are there and can answer for addresses. That a peer is
-// dead it takes from its Node, which is the same for all: peers that do not reach each other
-// would take addresses from one another without end. That one stops or restarts it says itself.
-func (c Cluster) ListPresent() (out []member.Name) {
+// ListRunning returns the full peers with a Node whose daemon is not known to be away on purpose
+// or to restart, and whose replica does not stand still.
+func (c Cluster) ListRunning() (out []member.Name) {
 	for _, n := range c.Nodes {
 		p := member.Find(c.Peers, n.Name)
-		if p == nil || p.Worker || p.State == member.Stopped || p.State == member.Restarting || p.State == member.Left || !component.IsReady(n) {
+		if p == nil || p.Worker || p.State == member.Stopped || p.State == member.Restarting || p.State == member.Left ||
+			slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == member.DiskFailsTaint }) {
 			continue
 		}
 		out = append(out, p.Name)
@@ -50,9 +57,26 @@ func (c Cluster) ListPresent() (out []member.Name) {
 	return out
 }
 
-// Wants returns who should answer for each address that a Service has from a pool.
+// ListPresent returns the full peers that are there and can answer for addresses. That a peer is
+// dead it takes from its Node and from Silent, which are the same for all: peers that do not reach
+// each other would take addresses from one another without end.
+func (c Cluster) ListPresent() []member.Name {
+	return slices.DeleteFunc(without(c.ListRunning(), c.Silent), func(p member.Name) bool { return !component.IsReady(c.findNode(p)) })
+}
+
+func without(peers, others []member.Name) []member.Name {
+	return slices.DeleteFunc(slices.Clone(peers), func(p member.Name) bool { return slices.Contains(others, p) })
+}
+
+// findNode returns the Node of a peer that has one.
+func (c Cluster) findNode(p member.Name) *corev1.Node {
+	return c.Nodes[slices.IndexFunc(c.Nodes, func(n *corev1.Node) bool { return n.Name == string(p) })]
+}
+
+// Wants returns who should answer for each address that a Service has from a pool, and for that
+// of the API. Peers that have only just come back are the second choice, silent ones the last.
 func (c Cluster) Wants() map[netip.Addr]member.Name {
-	present := c.ListPresent()
+	running := c.ListRunning()
 	able := map[netip.Addr][]member.Name{}
 	for _, svc := range c.Services {
 		if svc.Spec.Type != corev1.ServiceTypeLoadBalancer || !addresspool.IsOurs(svc) {
@@ -60,33 +84,60 @@ func (c Cluster) Wants() map[netip.Addr]member.Name {
 		}
 		for _, a := range addresspool.Addresses(svc) {
 			pool, ok := addresspool.Find(c.Pools, a)
-			if !ok {
+			if !ok || a == c.VIP {
 				continue
 			}
 			peers, shared := able[a]
 			if !shared {
-				peers = present
+				peers = running
 			}
 			able[a] = slices.DeleteFunc(slices.Clone(peers), func(p member.Name) bool { return !c.mayAnswer(p, svc, pool) })
 		}
 	}
 	out := map[netip.Addr]member.Name{}
 	for a, peers := range able {
-		if p := Choose(a, peers); p != "" {
+		heard := without(peers, c.Silent)
+		if p := cmp.Or(Choose(a, without(heard, c.Back)), Choose(a, heard), Choose(a, peers)); p != "" {
 			out[a] = p
 		}
+	}
+	if p := c.chooseForVIP(running); p != "" {
+		out[c.VIP] = p
 	}
 	return out
 }
 
+// chooseForVIP returns who should answer for the API. The address stays where it is while it can,
+// for a move ends all watches and shells. If no Node is Ready any running peer will do: that is when
+// the administrator needs the API most.
+func (c Cluster) chooseForVIP(running []member.Name) member.Name {
+	if !c.VIP.IsValid() {
+		return ""
+	}
+	cannot := func(p member.Name) bool {
+		_, excluded := c.findNode(p).Labels[corev1.LabelNodeExcludeBalancers]
+		return excluded || !slices.ContainsFunc(member.Find(c.Peers, string(p)).Addresses, func(a netip.Addr) bool { return a.Is4() == c.VIP.Is4() })
+	}
+	for _, peers := range [][]member.Name{c.ListPresent(), without(running, c.Silent), running} {
+		peers = slices.DeleteFunc(slices.Clone(peers), cannot)
+		if slices.Contains(peers, c.VIPOwner) {
+			return c.VIPOwner
+		}
+		if len(peers) > 0 {
+			return Choose(c.VIP, peers)
+		}
+	}
+	return ""
+}
+
 // mayAnswer reports whether clients of the service can be sent to the peer.
 func (c Cluster) mayAnswer(p member.Name, svc *corev1.Service, pool addresspool.Pool) bool {
-	i := slices.IndexFunc(c.Nodes, func(n *corev1.Node) bool { return n.Name == string(p) })
-	if i < 0 || !component.TakesClients(c.Nodes[i]) {
+	node := c.findNode(p)
+	if !component.TakesClients(node) {
 		return false
 	}
 	for label, want := range pool.Spec.NodeSelector {
-		if got, ok := c.Nodes[i].Labels[label]; !ok || got != want {
+		if got, ok := node.Labels[label]; !ok || got != want {
 			return false
 		}
 	}

@@ -27,6 +27,11 @@ func TestAnAddressIsAnsweredForWhereItsClientsCanBeSent(t *testing.T) {
 		"without one whose node is not ready":  {edit: func(c *owner.Cluster) { c.Nodes[0].Status.Conditions[0].Status = corev1.ConditionUnknown }, want: "[b c]"},
 		"nor one that is about to restart":     {edit: func(c *owner.Cluster) { c.Peers[1].State = member.Stopped }, want: "[a c]"},
 		"one that only this peer misses stays": {edit: func(c *owner.Cluster) { c.Peers[1].State = member.Dead }, want: "[a b c]"},
+		"nor one that the leader finds silent": {edit: func(c *owner.Cluster) { c.Silent = []member.Name{"b"} }, want: "[a c]"},
+		"nor one that has only just come back": {edit: func(c *owner.Cluster) { c.Back = []member.Name{"b"} }, want: "[a c]"},
+		"but rather that than a silent one":    {edit: func(c *owner.Cluster) { c.Silent, c.Back = []member.Name{"a", "c"}, []member.Name{"b"} }, want: "[b]"},
+		"unless no other can":                  {edit: func(c *owner.Cluster) { c.Silent = []member.Name{"c"} }, svc: local, want: "[c]"},
+		"nor one whose disk fails":             {edit: func(c *owner.Cluster) { c.Nodes[0].Spec.Taints = []corev1.Taint{{Key: member.DiskFailsTaint}} }, want: "[b c]"},
 		"nor a worker":                         {edit: func(c *owner.Cluster) { c.Peers[2].Worker = true }, want: "[a b]"},
 		"nor one that users leave out":         {edit: func(c *owner.Cluster) { c.Nodes[0].Labels[corev1.LabelNodeExcludeBalancers] = "" }, want: "[b c]"},
 		"only those that the pool names":       {edit: func(c *owner.Cluster) { c.Pools[0].Spec.NodeSelector = map[string]string{"site": "b"} }, want: "[b]"},
@@ -42,11 +47,7 @@ func TestAnAddressIsAnsweredForWhereItsClientsCanBeSent(t *testing.T) {
 					return []*discoveryv1.EndpointSlice{{Endpoints: []discoveryv1.Endpoint{{NodeName: &there}}}}
 				},
 			}
-			for _, n := range []string{"a", "b", "c"} {
-				node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n, Labels: map[string]string{"site": n}}}
-				node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
-				c.Nodes, c.Peers = append(c.Nodes, node), append(c.Peers, member.Peer{Name: member.Name(n), State: member.Alive})
-			}
+			addPeers(&c)
 			for i := range 30 {
 				s := &corev1.Service{Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer}}
 				s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: fmt.Sprintf("192.0.2.%d", i+1)}}
@@ -84,5 +85,48 @@ func TestOnlyTheAddressesOfALostPeerMove(t *testing.T) {
 	}
 	if moved < 20 || moved > 50 {
 		t.Errorf("b had %d of 100 addresses, want about a third", moved)
+	}
+}
+
+// addPeers adds a, b and c, which are well.
+func addPeers(c *owner.Cluster) {
+	for i, n := range []string{"a", "b", "c"} {
+		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n, Labels: map[string]string{"site": n}}}
+		node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
+		at := []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, byte(201 + i)})}
+		c.Nodes, c.Peers = append(c.Nodes, node), append(c.Peers, member.Peer{Name: member.Name(n), State: member.Alive, Addresses: at})
+	}
+}
+
+func TestTheAddressOfTheAPIStaysWhereItIsWhileItCan(t *testing.T) {
+	notReady := func(c *owner.Cluster) {
+		for _, n := range c.Nodes {
+			n.Status.Conditions = nil
+		}
+	}
+	for rule, tt := range map[string]struct {
+		edit         func(c *owner.Cluster, owner int)
+		stays, never bool
+	}{
+		"with any peer that is well":        {edit: func(*owner.Cluster, int) {}, stays: true},
+		"also if no Node is Ready":          {edit: func(c *owner.Cluster, _ int) { notReady(c) }, stays: true},
+		"not with a silent one":             {edit: func(c *owner.Cluster, i int) { c.Silent = []member.Name{c.Peers[i].Name} }},
+		"nor if no Node is Ready":           {edit: func(c *owner.Cluster, i int) { notReady(c); c.Silent = []member.Name{c.Peers[i].Name} }},
+		"not with the one that is unready":  {edit: func(c *owner.Cluster, i int) { c.Nodes[i].Status.Conditions = nil }},
+		"not with one that stops":           {edit: func(c *owner.Cluster, i int) { c.Peers[i].State = member.Stopped }},
+		"not with one that users leave out": {edit: func(c *owner.Cluster, i int) { c.Nodes[i].Labels[corev1.LabelNodeExcludeBalancers] = "" }},
+		"with none of another family":       {edit: func(c *owner.Cluster, _ int) { c.VIP = netip.MustParseAddr("2001:db8::1") }, never: true},
+	} {
+		t.Run(rule, func(t *testing.T) {
+			for i := range 3 {
+				c := owner.Cluster{VIP: netip.MustParseAddr("192.0.2.1")}
+				addPeers(&c)
+				c.VIPOwner = c.Peers[i].Name
+				tt.edit(&c, i)
+				if got := c.Wants()[c.VIP]; (got == c.VIPOwner) != tt.stays || (got == "") != tt.never {
+					t.Errorf("%s has it, and %q should", c.VIPOwner, got)
+				}
+			}
+		})
 	}
 }

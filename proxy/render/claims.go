@@ -56,6 +56,8 @@ type Reserved struct {
 	// port; to the addresses of other machines connections go unchanged then, and each of them
 	// decides for itself.
 	Listening map[lb.Port]bool
+	// VIP is the virtual address of the API, zero if there is none.
+	VIP netip.Addr
 	// FirstNodePort to LastNodePort are allocated by the cluster. No service
 	// gets one of them by naming a machine's address.
 	FirstNodePort, LastNodePort uint16
@@ -66,6 +68,9 @@ func (r Reserved) whyRefused(c Claim) string {
 	f := c.Front
 	if c.By == ClusterAddress {
 		return ""
+	}
+	if f.Addr == r.VIP {
+		return "is at the virtual address of the API"
 	}
 	external := c.By == BalancerAddress || c.By == ExternalAddress
 	if external {

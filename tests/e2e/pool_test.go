@@ -126,32 +126,11 @@ func TestAnAddressOfAPoolMovesWhenItsPeerIsLost(t *testing.T) {
 
 	t.Run("not before a peer that is cut off has fallen silent", func(t *testing.T) {
 		lost := answerer(t, a)
-		skein(t, "lab", "cut", lost)
 		t.Cleanup(func() {
 			skein(t, "lab", "heal")
 			healthy(t)
 		})
-		began := time.Now()
-		ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
-		defer cancel()
-		var last, first time.Time
-		results := make(chan error, 2)
-		go func() {
-			results <- neighbors(ctx, "cut1", a, func(at time.Time, _ string) bool { last = at; return true })
-		}()
-		go func() {
-			err := neighbors(ctx, "mesh", a, func(at time.Time, _ string) bool { first = at; return false })
-			time.Sleep(time.Second) // the old one must not begin again
-			cancel()
-			results <- err
-		}()
-		if err := errors.Join(<-results, <-results); err != nil {
-			t.Fatal(err)
-		}
-		if first.IsZero() || !last.Before(first) {
-			t.Errorf("%s answered until %v after the cut, another peer from %v on", lost, last.Sub(began), first.Sub(began))
-		}
-		t.Logf("after the cut %s answered for %v, another peer after %v", lost, last.Sub(began), first.Sub(began))
+		measureTakeover(t, a, lost)
 	})
 
 	t.Run("within seconds after its machine is off", func(t *testing.T) {
