@@ -17,6 +17,7 @@ import (
 
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/apiserver/fairness"
+	"skein.dev/skein/apiserver/oldversions"
 )
 
 // longRunning tells which requests take as long as they do.
@@ -40,6 +41,7 @@ func (s *Server) longRunning() genericapirequest.LongRunningRequestCheck {
 // timeouts, tracing, latency tracking and audit cost a third of a create.
 func (s *Server) buildHandlerChain(api http.Handler, c *genericapiserver.Config) http.Handler {
 	h := withFence(s.fastPath.wrapHandler(s.serveOpenAPI(s.refuseCustomProtobuf(api, c.Serializer))))
+	h = oldversions.Convert(h, c.Serializer, c.MaxRequestBodyBytes)
 	h = genericapifilters.WithAuthorization(h, c.Authorization.Authorizer, c.Serializer)
 	s.fairness = fairness.New(fairness.Config{
 		Objects: s.objects, Client: s.ClientConfig(selfUser), Informers: s.Informers, MaxReads: s.cfg.MaxReads, MaxWrites: s.cfg.MaxWrites,
@@ -66,7 +68,7 @@ func (s *Server) buildHandlerChain(api http.Handler, c *genericapiserver.Config)
 	h = genericfilters.WithHSTS(h, s.cfg.HSTS)
 	h = genericapifilters.WithRequestInfo(h, c.RequestInfoResolver)
 	h = genericapifilters.WithRequestReceivedTimestamp(h)
-	return s.audit.WithInit(genericfilters.WithPanicRecovery(h, c.RequestInfoResolver))
+	return oldversions.Rename(s.audit.WithInit(genericfilters.WithPanicRecovery(h, c.RequestInfoResolver)))
 }
 
 // withLatencyTrackers has the library measure what a request takes of its own,

@@ -12,12 +12,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/restmapper"
 	"sigs.k8s.io/yaml"
 
+	"skein.dev/skein/apiserver/oldversions"
 	"skein.dev/skein/apiserver/servertest"
 )
 
@@ -136,8 +138,10 @@ func TestDiscoveryListsWhatUpstreamServes(t *testing.T) {
 		delete(got, line)
 	}
 	for line := range got {
-		// Upstream leaves the figures of nodes and pods to metrics-server.
-		if !strings.Contains(line, "skein.dev") && !strings.HasPrefix(line, "metrics.k8s.io/") {
+		// Upstream leaves the figures of nodes and pods to metrics-server, and has dropped the old versions.
+		gv, _, _ := strings.Cut(line, " ")
+		isOld := slices.ContainsFunc(oldversions.GroupVersions(), func(old schema.GroupVersion) bool { return old.String() == gv })
+		if !strings.Contains(line, "skein.dev") && !strings.HasPrefix(line, "metrics.k8s.io/") && !isOld {
 			t.Errorf("more than upstream: %s", line)
 		}
 	}

@@ -28,6 +28,7 @@ import (
 	"k8s.io/kube-aggregator/pkg/controllers/autoregister"
 
 	"skein.dev/skein/apiserver/objects"
+	"skein.dev/skein/apiserver/oldversions"
 )
 
 // Priorities of groups in discovery: ours before custom ones.
@@ -135,6 +136,12 @@ func (a *Aggregator) registerGroups() error {
 		if gv != a.cfg.Replaceable {
 			auto.AddAPIServiceToSync(apiService(gv, kindPriority, kindVersionPriority))
 		}
+	}
+	for _, gv := range oldversions.GroupVersions() {
+		auto.AddAPIServiceToSync(apiService(gv, oldversions.Priority, oldversions.Priority))
+	}
+	if err := oldversions.Publish(a.cfg.Generic.AggregatedDiscoveryGroupManager); err != nil {
+		return err
 	}
 	if err := a.registerReplaceableGroup(client); err != nil {
 		return err
