@@ -281,7 +281,7 @@ func (l *loop) readChanges() {
 		}
 		l.unwritten = true
 	}
-	if len(changed) > 0 && !l.hasPolicies() {
+	if len(changed) > 0 && !l.index.HasPolicies() && !l.hasPolicies() {
 		l.enabled.Store(false)
 		l.index = nil
 	}

@@ -43,7 +43,7 @@ func (g *group) setPod(key types.NamespacedName, p *pod, namespaces map[string]l
 		return
 	}
 	var now []filter.Member
-	if p != nil && g.selectsPod(p, namespaces) {
+	if p != nil && g.selectsNamespace(p.namespace, namespaces) && g.pods.Matches(p.labels) {
 		m := filter.Member{}
 		if g.port != "" {
 			m.Protocol, m.Port = g.protocol, p.findPort(g.port, g.protocol)
@@ -66,12 +66,12 @@ func (g *group) setPod(key types.NamespacedName, p *pod, namespaces map[string]l
 	}
 }
 
-func (g *group) selectsPod(p *pod, namespaces map[string]labels.Set) bool {
+func (g *group) selectsNamespace(name string, namespaces map[string]labels.Set) bool {
 	if g.namespaces == nil {
-		return p.namespace == g.namespace && g.pods.Matches(p.labels)
+		return name == g.namespace
 	}
-	of, known := namespaces[p.namespace]
-	return known && g.namespaces.Matches(of) && g.pods.Matches(p.labels)
+	of, known := namespaces[name]
+	return known && g.namespaces.Matches(of)
 }
 
 // snapshotSet returns the group's set as it is now, the same one while nothing changes.

@@ -28,18 +28,40 @@ import (
 // It is not safe for concurrent use.
 type Index struct {
 	node       string
-	pods       map[types.NamespacedName]*pod
+	pods       byNamespace[*pod]
+	addresses  map[netip.Addr]int            // how many pods have each
 	local      map[types.NamespacedName]*pod // those of this machine
 	namespaces map[string]labels.Set
-	policies   map[types.NamespacedName]*policy
+	policies   byNamespace[*policy]
 	groups     map[string]*group // by name; only those that rules name
+}
+
+// byNamespace has objects by namespace and name, and no namespace without any.
+type byNamespace[T comparable] map[string]map[string]T
+
+// setObject replaces an object, or with the zero value removes it, and returns the one before.
+func (m byNamespace[T]) setObject(key types.NamespacedName, now T) (before T) {
+	var none T
+	in := m[key.Namespace]
+	before = in[key.Name]
+	switch {
+	case now == none:
+		if delete(in, key.Name); len(in) == 0 {
+			delete(m, key.Namespace)
+		}
+	case in == nil:
+		m[key.Namespace] = map[string]T{key.Name: now}
+	default:
+		in[key.Name] = now
+	}
+	return before
 }
 
 // NewIndex returns an empty index for the pods of a node.
 func NewIndex(node string) *Index {
 	return &Index{
-		node: node, pods: map[types.NamespacedName]*pod{}, local: map[types.NamespacedName]*pod{},
-		namespaces: map[string]labels.Set{}, policies: map[types.NamespacedName]*policy{}, groups: map[string]*group{},
+		node: node, pods: byNamespace[*pod]{}, addresses: map[netip.Addr]int{}, local: map[types.NamespacedName]*pod{},
+		namespaces: map[string]labels.Set{}, policies: byNamespace[*policy]{}, groups: map[string]*group{},
 	}
 }
 
@@ -62,15 +84,23 @@ func (x *Index) SetPod(key types.NamespacedName, p *corev1.Pod) {
 	}
 	if now == nil || len(now.addresses) == 0 {
 		now = nil
-		delete(x.pods, key)
 		delete(x.local, key)
 	} else {
-		x.pods[key] = now
+		for _, a := range now.addresses {
+			x.addresses[a]++
+		}
 		if p.Spec.NodeName == x.node {
 			if before := x.local[key]; before != nil && maps.Equal(before.labels, now.labels) && slices.Equal(before.ports, now.ports) {
 				now.isolation = before.isolation
 			}
 			x.local[key] = now
+		}
+	}
+	if before := x.pods.setObject(key, now); before != nil {
+		for _, a := range before.addresses {
+			if x.addresses[a]--; x.addresses[a] == 0 {
+				delete(x.addresses, a)
+			}
 		}
 	}
 	for _, g := range x.groups {
@@ -117,29 +147,32 @@ func (x *Index) SetNamespace(name string, l map[string]string) {
 	}
 	x.namespaces[name] = labels.Set(l)
 	for _, g := range x.groups {
-		if g.namespaces == nil {
-			continue
+		if g.namespaces != nil {
+			x.offerPods(g, name)
 		}
-		for key, p := range x.pods {
-			if key.Namespace == name {
-				g.setPod(key, p, x.namespaces)
-			}
-		}
+	}
+}
+
+// offerPods has a group look at the pods of a namespace.
+func (x *Index) offerPods(g *group, namespace string) {
+	for name, p := range x.pods[namespace] {
+		g.setPod(types.NamespacedName{Namespace: namespace, Name: name}, p, x.namespaces)
 	}
 }
 
 // SetPolicy notes a policy as it is now; nil: it is gone.
 func (x *Index) SetPolicy(key types.NamespacedName, p *networkingv1.NetworkPolicy) {
-	before := x.policies[key]
+	before := x.policies[key.Namespace][key.Name]
 	if before != nil && before.source == p {
 		return
 	}
-	delete(x.policies, key)
+	var now *policy
 	if p != nil {
-		x.policies[key] = compilePolicy(p)
+		now = compilePolicy(p)
 	}
+	x.policies.setObject(key, now)
 	for at, pod := range x.local {
-		if at.Namespace == key.Namespace && (before.selectsPod(pod) || x.policies[key].selectsPod(pod)) {
+		if at.Namespace == key.Namespace && (before.selectsPod(pod) || now.selectsPod(pod)) {
 			pod.isolation = nil
 		}
 	}
@@ -175,14 +208,10 @@ func (x *Index) Rules() filter.Ruleset {
 }
 
 // HasAddress reports whether a pod has the address.
-func (x *Index) HasAddress(a netip.Addr) bool {
-	for _, p := range x.pods {
-		if slices.Contains(p.addresses, a) {
-			return true
-		}
-	}
-	return false
-}
+func (x *Index) HasAddress(a netip.Addr) bool { return x.addresses[a] > 0 }
+
+// HasPolicies reports whether there is any policy.
+func (x *Index) HasPolicies() bool { return len(x.policies) > 0 }
 
 // CloseDirections returns the isolation that allows nothing in the directions in which i
 // does not allow all.
@@ -201,8 +230,8 @@ func CloseDirections(i filter.Isolation) (closed filter.Isolation) {
 // selects it for a direction, all is forbidden there but what any of them allows.
 func (x *Index) isolatePod(namespace string, p *pod) *filter.Isolation {
 	var in, out []*direction
-	for key, policy := range x.policies {
-		if key.Namespace != namespace || !policy.selectsPod(p) {
+	for _, policy := range x.policies[namespace] {
+		if !policy.selectsPod(p) {
 			continue
 		}
 		if policy.ingress != nil {
@@ -245,8 +274,10 @@ func (x *Index) useGroup(g *group) string {
 	if x.groups[name] == nil {
 		made := *g
 		made.members = map[types.NamespacedName][]filter.Member{}
-		for key, p := range x.pods {
-			made.setPod(key, p, x.namespaces)
+		for namespace := range x.pods {
+			if made.selectsNamespace(namespace, x.namespaces) {
+				x.offerPods(&made, namespace)
+			}
 		}
 		x.groups[name] = &made
 	}
