@@ -24,6 +24,7 @@ import (
 	"skein.dev/skein/controllers/loadbalancer"
 	"skein.dev/skein/controllers/migration"
 	"skein.dev/skein/controllers/namespace"
+	"skein.dev/skein/controllers/networkpolicy"
 	"skein.dev/skein/controllers/nodelifecycle"
 	"skein.dev/skein/controllers/podgc"
 	"skein.dev/skein/controllers/policystatus"
@@ -127,6 +128,7 @@ func (c *Config) listMakers() []maker {
 			name: "validatingadmissionpolicy-status-controller", account: "validatingadmissionpolicy-status-controller",
 			needs: "validatingadmissionpolicies.admissionregistration.k8s.io", make: adaptKitConstructor(policystatus.New),
 		},
+		{name: "networkpolicy-selector-controller", account: "networkpolicy-selector-controller", needs: "networkpolicies.networking.k8s.io", make: adaptKitConstructor(networkpolicy.New)},
 		{name: "service-cidr-controller", account: "service-cidrs-controller", needs: "servicecidrs.networking.k8s.io ipaddresses.networking.k8s.io", make: adaptKitConstructor(servicecidr.New)},
 		{
 			name: "storage-version-migrator-controller", account: "storage-version-migrator-controller",

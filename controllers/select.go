@@ -132,6 +132,7 @@ func controllerNames() [][]string {
 		{"legacy-serviceaccount-token-cleaner-controller", "legacy-service-account-token-cleaner"},
 		{"validatingadmissionpolicy-status-controller"},
 		{"volumeattributesclass-protection-controller"},
+		{"networkpolicy-selector-controller"}, // ours alone
 		{"service-cidr-controller"},
 		{"storage-version-migrator-controller", "svm"},
 		{"selinux-warning-controller"},

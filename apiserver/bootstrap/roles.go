@@ -125,6 +125,10 @@ func componentAccess() (a Access) {
 		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),
 		newRule("mesh.skein.dev", resourceNames("addresspools"), readVerbs()...),
 		record)
+	role("system:skein-policy-selectors", accountSubjects("networkpolicy-selector-controller"),
+		newRule("", resourceNames("pods", "namespaces"), readVerbs()...),
+		newRule("networking.k8s.io", resourceNames("networkpolicies"), append(readVerbs(), "patch")...),
+		record)
 	role("system:skein-policies", userSubject("system:skein-policies"),
 		newRule("", resourceNames("pods", "namespaces"), readVerbs()...),
 		newRule("networking.k8s.io", resourceNames("networkpolicies"), readVerbs()...),
