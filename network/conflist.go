@@ -67,7 +67,7 @@ func WriteCNIConfig(c CNIConfig) (other string, err error) {
 // renderConflist returns the configuration file.
 func (c CNIConfig) renderConflist() ([]byte, error) {
 	plugin := cni.Conf{Ranges: c.Ranges, DataDir: c.DataDir, MTU: c.MTU}
-	plugin.Type = c.Type
+	plugin.Type, plugin.Capabilities = c.Type, map[string]bool{"bandwidth": true}
 	if plugin.Type == "" {
 		plugin.Type = cni.Type
 	}

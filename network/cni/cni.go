@@ -39,6 +39,10 @@ type Conf struct {
 	DataDir string `json:"dataDir"`
 	// MTU of both ends of the veth pair; 0 leaves the kernel's default.
 	MTU int `json:"mtu,omitempty"`
+	// RuntimeConfig is added by the runtime, for each pod.
+	RuntimeConfig struct {
+		Bandwidth Bandwidth `json:"bandwidth"`
+	} `json:"runtimeConfig,omitzero"`
 }
 
 // parseConf parses the network configuration from the standard input.
@@ -67,7 +71,7 @@ func Add(args *skel.CmdArgs) error {
 		return err
 	}
 	owner := Owner{Container: args.ContainerID, Interface: args.IfName}
-	p := vethPair{host: hostName(owner), pod: args.IfName, netns: args.Netns, mtu: c.MTU}
+	p := vethPair{host: hostName(owner), pod: args.IfName, netns: args.Netns, mtu: c.MTU, bandwidth: c.RuntimeConfig.Bandwidth}
 	p.addrs, err = allocateAddrs(c, owner)
 	if err != nil {
 		return err

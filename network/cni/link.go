@@ -28,6 +28,7 @@ type vethPair struct {
 	host, pod string // interface names
 	netns     string // path of the pod's network namespace
 	mtu       int
+	bandwidth Bandwidth
 	addrs     []netip.Addr
 
 	hostMAC, podMAC net.HardwareAddr // set by createLinks
@@ -94,7 +95,7 @@ func (p *vethPair) createLinks() error {
 		return fmt.Errorf("find veth %s: %w", p.host, err)
 	}
 	p.hostMAC = host.Attrs().HardwareAddr
-	if err := p.distrustLink(); err != nil {
+	if err := errors.Join(p.distrustLink(), limitRate(netlink.QdiscAdd, host, p.bandwidth.IngressRate)); err != nil {
 		return err
 	}
 	in, err := netlink.NewHandleAt(target, unix.NETLINK_ROUTE)
@@ -146,6 +147,9 @@ func (p *vethPair) configurePod(in *netlink.Handle) error {
 		return fmt.Errorf("find %s in the pod: %w", p.pod, err)
 	}
 	p.podMAC = l.Attrs().HardwareAddr
+	if err := limitRate(in.QdiscAdd, l, p.bandwidth.EgressRate); err != nil {
+		return err
+	}
 	for _, a := range p.addrs {
 		addr := &netlink.Addr{IPNet: HostNet(a)}
 		if a.Is6() {
