@@ -18,6 +18,8 @@ type corefile struct {
 	stubs    []stubDomain
 	hosts    map[string][]netip.Addr // lower case, fully qualified
 	rewrites []rewrite
+	// externalDomains have the addresses of Services outside of the cluster: CoreDNS's k8s_external.
+	externalDomains []string
 }
 
 // ignoredPlugins returns the plugins without effect here: they do what is done
@@ -29,8 +31,8 @@ func ignoredPlugins() []string {
 	}
 }
 
-// readCorefile parses the blocks "forward", "hosts" and "rewrite" of a CoreDNS
-// configuration, for all names and for single domains. It returns what is not
+// readCorefile parses the blocks "forward", "hosts", "k8s_external" and "rewrite" of
+// a CoreDNS configuration, for all names and for single domains. It returns what is not
 // supported as sentences for people.
 func readCorefile(text string) (c corefile, unknown []string) {
 	c.hosts = map[string][]netip.Addr{}
@@ -60,6 +62,8 @@ func (c *corefile) readDirective(domains []string, d directive) string {
 		return c.readForward(domains, args, d.block)
 	case name == "hosts":
 		return c.readHosts(args, d.block)
+	case name == "k8s_external":
+		return c.readExternal(domains, args, d.block)
 	case name == "rewrite" && len(d.block) == 0:
 		return c.readRewrite(args)
 	default:
@@ -100,6 +104,25 @@ func (c *corefile) readForward(domains, args []string, options []directive) stri
 		}
 	}
 	return ""
+}
+
+// readExternal reads "k8s_external DOMAIN..."; without any they are those of the server block.
+func (c *corefile) readExternal(domains, args []string, options []directive) string {
+	if len(args) > 0 {
+		domains = serverDomains(args)
+	}
+	if len(domains) == 0 || slices.Contains(domains, ".") {
+		return "k8s_external needs a domain"
+	}
+	c.externalDomains = append(c.externalDomains, domains...)
+	if len(options) > 0 {
+		return fmt.Sprintf("k8s_external's option %q is not supported", options[0].words[0])
+	}
+	return ""
+}
+
+func (c *corefile) isBelowExternalDomain(name string) bool {
+	return c != nil && slices.ContainsFunc(c.externalDomains, func(domain string) bool { return dns.IsSubDomain(domain, name) })
 }
 
 // parseServerAddress reads "address" and "address:port", with dns:// before it or not.

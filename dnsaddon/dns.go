@@ -35,6 +35,11 @@ type Config struct {
 	// Addresses are the cluster DNS addresses. They need not be on an
 	// interface yet when Run begins (network.Config.Local puts them there).
 	Addresses []netip.Addr
+	// PodRanges are the cluster's ranges for pods. If they are not private, questions from there
+	// are forwarded all the same.
+	PodRanges []netip.Prefix
+	// Outside says which other machines are answered.
+	Outside Outside
 	// Port is 53 by default.
 	Port uint16
 	// Sockets is the number of UDP sockets for each address; default 8.
@@ -88,7 +93,7 @@ func New(c Config) (*DNS, error) {
 		forward: newForwarder(c.CacheEntries),
 	}
 	d.resolver.forward.counts = d.counts
-	d.resolver.own = c.Addresses
+	d.resolver.own, d.resolver.podRanges = c.Addresses, c.PodRanges
 	if len(c.Upstream) > 0 {
 		d.resolver.fixed = c.Upstream
 		d.resolver.forward.setServers(c.Upstream)
@@ -154,7 +159,7 @@ func (d *DNS) Run(ctx context.Context) error {
 			return nil
 		case <-filled:
 		}
-		return d.serveAll(ctx, s)
+		return d.serveAll(ctx, s, d.resolver.answerQuery)
 	})
 	begin := sync.OnceFunc(func() {
 		if d.cfg.Relieve != nil {
@@ -162,6 +167,7 @@ func (d *DNS) Run(ctx context.Context) error {
 			g.Go(func() error { d.cfg.Relieve(ctx); return nil })
 		}
 	})
+	g.Go(func() error { d.serveOutside(ctx); return nil })
 	g.Go(func() error { d.serveMetrics(ctx); return nil })
 	g.Go(func() error {
 		if !cache.WaitForCacheSync(ctx.Done(), d.feeder.synced...) {

@@ -29,6 +29,7 @@ import (
 
 // server is a running add-on.
 type server struct {
+	dns    *dnsaddon.DNS
 	client *fake.Clientset
 	view   *membertest.View
 	addr   string
@@ -39,7 +40,15 @@ type server struct {
 // started.
 func start(tb testing.TB, sync bool, c dnsaddon.Config, objects ...runtime.Object) *server {
 	tb.Helper()
-	s := &server{client: fake.NewClientset(objects...), view: &membertest.View{}, events: events.NewFakeRecorder(10)}
+	return prepare(objects...).run(tb, sync, c)
+}
+
+func prepare(objects ...runtime.Object) *server {
+	return &server{client: fake.NewClientset(objects...), view: &membertest.View{}, events: events.NewFakeRecorder(10)}
+}
+
+func (s *server) run(tb testing.TB, sync bool, c dnsaddon.Config) *server {
+	tb.Helper()
 	factory := informers.NewSharedInformerFactory(s.client, 0)
 	u, l := listenOnBoth(tb)
 	s.addr = u.LocalAddr().String()
@@ -53,6 +62,7 @@ func start(tb testing.TB, sync bool, c dnsaddon.Config, objects ...runtime.Objec
 	if err != nil {
 		tb.Fatal(err)
 	}
+	s.dns = d
 	ctx, cancel := context.WithCancel(tb.Context())
 	done := make(chan error, 1)
 	go func() { done <- d.Run(ctx) }()

@@ -12,6 +12,7 @@ type serviceRecords struct {
 	namespace, name string // lower case
 
 	addrs    []netip.Addr // of the service's own name
+	outside  []netip.Addr // its load balancer's, and its externalIPs
 	external string       // ExternalName's target, fully qualified; else empty
 	headless bool
 	hosts    map[string][]netip.Addr // addresses of the endpoints by their names below the service

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"skein.dev/skein/api/addresspool"
 	"skein.dev/skein/api/member"
 )
 
@@ -22,7 +23,7 @@ func buildRecords(svc *corev1.Service, eps []*discoveryv1.EndpointSlice, dead ma
 		}
 		return e
 	}
-	e.hosts = map[string][]netip.Addr{}
+	e.hosts, e.outside = map[string][]netip.Addr{}, listOutsideAddrs(svc)
 	e.headless = svc.Spec.ClusterIP == corev1.ClusterIPNone
 	use := publishedEndpoints(svc, eps, nil)
 	if alive := publishedEndpoints(svc, eps, dead); len(alive) > 0 {
@@ -40,6 +41,17 @@ func buildRecords(svc *corev1.Service, eps []*discoveryv1.EndpointSlice, dead ma
 	slices.SortFunc(e.ports, comparePorts)
 	e.ports = slices.Compact(e.ports)
 	return e
+}
+
+// listOutsideAddrs returns the addresses of the service's load balancer, and its externalIPs.
+func listOutsideAddrs(svc *corev1.Service) []netip.Addr {
+	out := addresspool.Addresses(svc)
+	for _, text := range svc.Spec.ExternalIPs {
+		if a, err := netip.ParseAddr(text); err == nil && !slices.Contains(out, a) {
+			out = append(out, a)
+		}
+	}
+	return out
 }
 
 func comparePorts(a, b port) int {

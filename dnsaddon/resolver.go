@@ -27,6 +27,8 @@ type resolver struct {
 	forward     *forwarder
 	indexFilled atomic.Bool // the first pass of the feeder is done
 	corefile    atomic.Pointer[corefile]
+	podRanges   []netip.Prefix
+	machine     machineAddresses
 	resolverConfig
 }
 
@@ -46,22 +48,11 @@ type resolverConfig struct {
 // upstream, it returns nil, and the caller calls again with wait. It does not
 // change req.
 func (r *resolver) answerQuery(ctx context.Context, req *dns.Msg, client netip.Addr, wait bool) *dns.Msg {
-	m := new(dns.Msg)
-	m.SetReply(req)
-	m.RecursionAvailable, m.Compress = true, true
-	switch opt := req.IsEdns0(); {
-	case req.Opcode != dns.OpcodeQuery:
-		m.Rcode = dns.RcodeNotImplemented
-		return m
-	case len(req.Question) != 1:
-		m.Rcode = dns.RcodeFormatError
-		return m
-	case opt != nil && opt.Version() != 0:
-		m.SetEdns0(udpSize, false)
-		m.Rcode = dns.RcodeBadVers
-		return m
-	case req.Question[0].Qclass != dns.ClassINET:
-		m.Rcode = dns.RcodeRefused
+	if r.isStranger(client) {
+		return r.answerOutsider(req)
+	}
+	m, valid := beginReply(req)
+	if !valid {
 		return m
 	}
 	asked := m.Question[0]
@@ -82,6 +73,25 @@ func (r *resolver) answerQuery(ctx context.Context, req *dns.Msg, client netip.A
 	return m
 }
 
+// beginReply returns the reply to req without an answer. If req is not valid the reply says so.
+func beginReply(req *dns.Msg) (m *dns.Msg, valid bool) {
+	m = new(dns.Msg)
+	m.SetReply(req)
+	m.RecursionAvailable, m.Compress = true, true
+	switch opt := req.IsEdns0(); {
+	case req.Opcode != dns.OpcodeQuery:
+		m.Rcode = dns.RcodeNotImplemented
+	case len(req.Question) != 1:
+		m.Rcode = dns.RcodeFormatError
+	case opt != nil && opt.Version() != 0:
+		m.SetEdns0(udpSize, false)
+		m.Rcode = dns.RcodeBadVers
+	case req.Question[0].Qclass != dns.ClassINET:
+		m.Rcode = dns.RcodeRefused
+	}
+	return m, m.Rcode == dns.RcodeSuccess
+}
+
 // answerQuestion answers the question in m from the cluster or from upstream.
 func (r *resolver) answerQuestion(ctx context.Context, m *dns.Msg, dnssec bool, client netip.Addr, wait bool) *dns.Msg {
 	q := m.Question[0]
@@ -97,6 +107,9 @@ func (r *resolver) answerQuestion(ctx context.Context, m *dns.Msg, dnssec bool, 
 		if a, ok := r.zone.answerReverse(q.Name, lower, q.Qtype); ok {
 			return r.fillFromZone(m, a)
 		}
+	}
+	if r.indexFilled.Load() && r.fillFromExternalDomain(m, lower) {
+		return m
 	}
 	return r.answerExternal(ctx, m, question{lower, q.Qtype, dnssec}, wait)
 }
@@ -205,8 +218,8 @@ func (r *resolver) answerSearchPath(ctx context.Context, m *dns.Msg, rel string,
 	if s := r.search.Load(); s != nil && len(*s) > 0 || !strings.Contains(plain, ".") || len(name) > maxNameLength {
 		return false, false
 	}
-	if _, renamed := r.corefile.Load().rewriteName(name); renamed {
-		return false, false // rewrites apply when the pod asks for this name
+	if _, renamed := r.corefile.Load().rewriteName(name); renamed || r.corefile.Load().isBelowExternalDomain(name) {
+		return false, false // these apply when the pod asks for this name
 	}
 	up, pending := r.lookupExternal(ctx, question{name, q.Qtype, false}, wait)
 	if pending || up == nil || up.Rcode != dns.RcodeSuccess {

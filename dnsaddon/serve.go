@@ -89,14 +89,14 @@ func openListeners(ctx context.Context, addrs []netip.Addr, port uint16, count i
 }
 
 // serveAll answers on the sockets until ctx ends, and closes them.
-func (d *DNS) serveAll(ctx context.Context, s listeners) error {
+func (d *DNS) serveAll(ctx context.Context, s listeners, answer answerFunc) error {
 	g, ctx := errgroup.WithContext(ctx)
 	defer s.closeAll()
 	for _, c := range s.udp {
-		g.Go(func() error { return d.serveUDP(ctx, c) })
+		g.Go(func() error { return d.serveUDP(ctx, c, answer) })
 	}
 	for _, l := range s.tcp {
-		g.Go(func() error { return d.serveTCP(ctx, l) })
+		g.Go(func() error { return d.serveTCP(ctx, l, answer) })
 	}
 	return g.Wait()
 }
@@ -104,7 +104,8 @@ func (d *DNS) serveAll(ctx context.Context, s listeners) error {
 // serveUDP answers on one socket. The reading goroutine itself answers from the
 // index and the cache. Questions for upstream get goroutines of their own; if
 // too many wait, the question is dropped, and the client asks again.
-func (d *DNS) serveUDP(ctx context.Context, c *net.UDPConn) error {
+func (d *DNS) serveUDP(ctx context.Context, c *net.UDPConn, answer answerFunc) error {
+	answer = d.countAndRecover(answer)
 	// Questions received before ctx ended are still answered.
 	asking, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
@@ -129,14 +130,14 @@ func (d *DNS) serveUDP(ctx context.Context, c *net.UDPConn) error {
 			continue
 		}
 		client := from.Addr().Unmap()
-		if m := d.answerSafely(ctx, req, client, false); m != nil {
+		if m := answer(ctx, req, client, false); m != nil {
 			sendUDP(c, from, m, req, out)
 			continue
 		}
 		slow.TryGo(func() error {
 			ctx, cancel := context.WithTimeout(asking, answerLimit)
 			defer cancel()
-			if m := d.answerSafely(ctx, req, client, true); m != nil {
+			if m := answer(ctx, req, client, true); m != nil {
 				sendUDP(c, from, m, req, nil)
 			}
 			return nil
@@ -158,31 +159,38 @@ func sendUDP(c *net.UDPConn, to netip.AddrPort, m, req *dns.Msg, buf []byte) {
 	_, _ = c.WriteToUDPAddrPort(b, to)
 }
 
-// answerSafely is answerQuery with metrics. A panic fails only this question.
-func (d *DNS) answerSafely(ctx context.Context, req *dns.Msg, client netip.Addr, wait bool) (m *dns.Msg) {
-	began := time.Now()
-	defer func() {
-		if m != nil {
-			d.counts.countAnswer(req, m, began)
-		}
-	}()
-	defer func() {
-		if r := recover(); r != nil {
-			d.log.ErrorContext(ctx, "panic while answering", "question", req.Question, "panic", r)
-			m = new(dns.Msg)
-			m.SetRcode(req, dns.RcodeServerFailure)
-		}
-	}()
-	return d.resolver.answerQuery(ctx, req, client, wait)
+// countAndRecover adds metrics to answer, and has a panic fail only its question.
+func (d *DNS) countAndRecover(answer answerFunc) answerFunc {
+	return func(ctx context.Context, req *dns.Msg, client netip.Addr, wait bool) (m *dns.Msg) {
+		began := time.Now()
+		defer func() {
+			if m != nil {
+				d.counts.countAnswer(req, m, began)
+			}
+		}()
+		defer func() {
+			if r := recover(); r != nil {
+				d.log.ErrorContext(ctx, "panic while answering", "question", req.Question, "panic", r)
+				m = new(dns.Msg)
+				m.SetRcode(req, dns.RcodeServerFailure)
+			}
+		}()
+		return answer(ctx, req, client, wait)
+	}
 }
 
 // serveTCP answers on one listener.
-func (d *DNS) serveTCP(ctx context.Context, l net.Listener) error {
+func (d *DNS) serveTCP(ctx context.Context, l net.Listener, answer answerFunc) error {
+	answer = d.countAndRecover(answer)
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, req *dns.Msg) {
 		ctx, cancel := context.WithTimeout(ctx, answerLimit)
 		defer cancel()
 		client, _ := netip.ParseAddrPort(w.RemoteAddr().String())
-		m := d.answerSafely(ctx, req, client.Addr().Unmap(), true)
+		m := answer(ctx, req, client.Addr().Unmap(), true)
+		if m == nil {
+			_ = w.Close() // it is to get no answer
+			return
+		}
 		fitToTransport(m, req, false)
 		_ = w.WriteMsg(m) // the client may be gone
 	})
