@@ -32,11 +32,13 @@ type Config struct {
 	worker          bool             // it has no replica: its record says so
 	given           []string         // of FirstPeerOnly, what the configuration file names
 	Seeds           []netip.AddrPort // where peers may be that are not found where they were
+	DNSClients      []netip.Prefix   // machines outside of the cluster that may ask this one for its names
 	Port            int              // the one port
 	NodePort        int              // the node API's port
 	GuardPort       int              // where the guard answers
 	ClusterCIDRs    []netip.Prefix
 	ServiceCIDRs    []netip.Prefix
+	NodePorts       string // their range
 	ClusterDomain   string
 	Overlay         string        // when pods of different peers speak through a tunnel: package network
 	FencingTime     time.Duration // how long pods that must not run twice outlive the contact with the mesh; 0: they are not ended
@@ -76,6 +78,7 @@ func DefaultConfig() Config {
 		GuardPort:     6444,
 		ClusterCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")},
 		ServiceCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
+		NodePorts:     defaultNodePorts,
 		ClusterDomain: "cluster.local",
 		Overlay:       string(network.OverlayAuto),
 		FencingTime:   fencing.DefaultTime,
@@ -118,6 +121,7 @@ func (c *Config) addMachineFlags(fs *pflag.FlagSet) {
 func (c *Config) addAddressAndPortFlags(fs *pflag.FlagSet) {
 	fs.Var(textSlice[netip.Addr]{&c.Addresses, netip.ParseAddr, "ip"}, "address", "IP addresses by which peers reach this one, the preferred first (default: found)")
 	fs.Var(textSlice[netip.AddrPort]{&c.Seeds, parseSeed, "ip"}, "peer", "addresses (IP or IP:port) to look for peers at that are not where they were; on one local network they find each other without")
+	fs.Var(textSlice[netip.Prefix]{&c.DNSClients, netip.ParsePrefix, "cidr"}, "dns-clients", "networks whose machines may ask port 53 of this one for the cluster's names, and for no others (default: none)")
 	fs.IntVar(&c.Port, "port", c.Port, "the one port for API, peers and gossip (TCP and UDP)")
 	fs.IntVar(&c.NodePort, "node-port", c.NodePort, "port of the node API")
 	fs.IntVar(&c.GuardPort, "guard-port", c.GuardPort, "port on which the guard answers that this machine lives")
@@ -126,6 +130,7 @@ func (c *Config) addAddressAndPortFlags(fs *pflag.FlagSet) {
 func (c *Config) addClusterFlags(fs *pflag.FlagSet) {
 	fs.Var(textSlice[netip.Prefix]{&c.ClusterCIDRs, netip.ParsePrefix, "cidr"}, "cluster-cidr", "ranges pods get their addresses from (first peer only)")
 	fs.Var(textSlice[netip.Prefix]{&c.ServiceCIDRs, netip.ParsePrefix, "cidr"}, "service-cidr", "ranges services get their addresses from (first peer only)")
+	fs.StringVar(&c.NodePorts, "service-node-port-range", c.NodePorts, "ports that services of type NodePort get (first peer only)")
 	fs.StringVar(&c.ClusterDomain, "cluster-domain", c.ClusterDomain, "domain of the cluster DNS (first peer only)")
 	fs.StringVar(&c.Overlay, "overlay", c.Overlay, "VXLAN between peers: auto where they share no subnet, always where the network drops pod addresses (AWS, Azure, OpenStack), never where it routes them (first peer only)")
 	fs.StringVar(&c.VIP, "vip", c.VIP, "free address of the machines' network at which one peer at a time serves the API; later: skein setting change vip (first peer only)")
@@ -157,7 +162,7 @@ func (c *Config) addAPIFlags(fs *pflag.FlagSet) {
 // FirstPeerOnly are the flags that say what all peers of a cluster share: they
 // count when it is made.
 func FirstPeerOnly() []string {
-	return []string{"cluster-cidr", "service-cidr", "cluster-domain", "overlay", "fencing-time", "vip"}
+	return []string{"cluster-cidr", "service-cidr", "service-node-port-range", "cluster-domain", "overlay", "fencing-time", "vip"}
 }
 
 // NoteShared remembers which of FirstPeerOnly were given: a joiner whose
@@ -239,6 +244,9 @@ func (c *Config) Complete() error {
 		return err
 	}
 	if err := c.API.checkFlags(); err != nil {
+		return err
+	}
+	if err := c.checkNodePorts(); err != nil {
 		return err
 	}
 	if err := c.checkParts(); err != nil {

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -54,11 +55,13 @@ type settings struct {
 	Overlay       string         `json:"overlay,omitempty"`
 	// FencingTime is a duration; empty in clusters from before there was one: the default.
 	FencingTime string `json:"fencingTime,omitempty"`
+	// NodePorts is their range; empty likewise.
+	NodePorts string `json:"nodePorts,omitempty"`
 }
 
 // sharedSettings returns those of c's settings that all peers share.
 func (c Config) sharedSettings() settings {
-	return settings{c.ClusterCIDRs, c.ServiceCIDRs, c.ClusterDomain, c.Overlay, c.FencingTime.String()}
+	return settings{c.ClusterCIDRs, c.ServiceCIDRs, c.ClusterDomain, c.Overlay, c.FencingTime.String(), c.NodePorts}
 }
 
 // fencingTime is for how long the lease of pods that must not run twice is valid.
@@ -73,7 +76,7 @@ func (s settings) fencingTime() time.Duration {
 // overrideFlags puts the cluster-wide settings in the place of the peer's own flags.
 func (s settings) overrideFlags(c *Config) {
 	c.ClusterCIDRs, c.ServiceCIDRs, c.ClusterDomain, c.Overlay = s.ClusterCIDRs, s.ServiceCIDRs, s.ClusterDomain, s.Overlay
-	c.FencingTime = s.fencingTime()
+	c.FencingTime, c.NodePorts = s.fencingTime(), cmp.Or(s.NodePorts, defaultNodePorts)
 }
 
 // dnsAddresses are the cluster DNS's: the tenth of each service range.
@@ -234,6 +237,8 @@ func (s settings) encode() map[string]string {
 		"cluster-domain": s.ClusterDomain,
 		"overlay":        s.Overlay,
 		"fencing-time":   s.fencingTime().String(),
+
+		"service-node-port-range": cmp.Or(s.NodePorts, defaultNodePorts),
 	}
 }
 
@@ -248,5 +253,6 @@ func decodeSettings(m map[string]string) (s settings, err error) {
 		}
 	}
 	s.ClusterDomain, s.Overlay, s.FencingTime = m["cluster-domain"], m["overlay"], m["fencing-time"]
+	s.NodePorts = m["service-node-port-range"]
 	return s, nil
 }

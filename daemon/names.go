@@ -60,7 +60,7 @@ func (n *node) collectNames() (*names, error) {
 		return nil, fmt.Errorf("list services: %w", err)
 	}
 	for _, s := range services {
-		out.Services = append(out.Services, &corev1.Service{ObjectMeta: stripMetadata(&s.ObjectMeta), Spec: s.Spec})
+		out.Services = append(out.Services, &corev1.Service{ObjectMeta: stripMetadata(&s.ObjectMeta), Spec: s.Spec, Status: corev1.ServiceStatus{LoadBalancer: s.Status.LoadBalancer}})
 	}
 	slices, err := n.informers.Discovery().V1().EndpointSlices().Lister().List(labels.Everything())
 	if err != nil {
@@ -229,7 +229,7 @@ func AnswerNames(ctx context.Context, dataDir string, w io.Writer) error {
 	log.InfoContext(ctx, "standby answers DNS while the daemon is away", "services", len(n.Services))
 	return n.serveDNS(ctx, dnsaddon.Config{
 		Kit:    component.Kit{Peer: r.Name, Log: log.With("component", "standby")},
-		Domain: r.Settings.ClusterDomain, Addresses: r.Settings.dnsAddresses(), Given: given,
+		Domain: r.Settings.ClusterDomain, Addresses: r.Settings.dnsAddresses(), PodRanges: r.Settings.ClusterCIDRs, Given: given,
 	})
 }
 

@@ -135,6 +135,7 @@ func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 	}
 	if n.dns, err = dnsaddon.New(dnsaddon.Config{
 		Kit: kit, Domain: n.ClusterDomain, Addresses: dnsAddrs, View: n.view, Metrics: fmt.Sprintf(":%d", apiserver.DNSMetricsPort),
+		PodRanges: n.ClusterCIDRs, Outside: dnsaddon.Outside{Clients: n.DNSClients, Addresses: n.Addresses},
 		Given: n.sockets, Relieve: n.relieveStandby, Limit: link.NewClients(maxNameClients, maxNameClients).Limit,
 	}); err != nil {
 		return err
@@ -193,7 +194,7 @@ func (n *node) reservedAddresses() render.Reserved {
 			{Protocol: lb.TCP, Number: apiserver.DNSMetricsPort},
 			{Protocol: lb.UDP, Number: network.VXLANPort},
 		},
-		FirstNodePort: apiserver.FirstNodePort, LastNodePort: apiserver.LastNodePort,
+		FirstNodePort: uint16(n.nodePorts().First), LastNodePort: uint16(n.nodePorts().Last),
 	}
 }
 

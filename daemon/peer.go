@@ -248,7 +248,7 @@ func (p *peer) makeAPI(context.Context) error {
 		},
 		AuthenticationFile: p.AuthenticationConfig, AuthorizationFile: p.AuthorizationConfig,
 		TokenWebhook: apiserver.TokenWebhook{File: p.TokenWebhookConfig, Version: p.TokenWebhookVersion},
-		Sealing:      sealingKeys(p.keyring.Load()), ServiceCIDRs: p.ServiceCIDRs, PodCIDRs: p.ClusterCIDRs,
+		Sealing:      sealingKeys(p.keyring.Load()), ServiceCIDRs: p.ServiceCIDRs, PodCIDRs: p.ClusterCIDRs, NodePorts: p.nodePorts(),
 		Kubelet: apiserver.Kubelet{
 			TLS: p.asClient(identity.UseKubeletClient), CA: p.keyring.trusted[identity.Serving], Port: int32(p.NodePort),
 		},

@@ -1,0 +1,42 @@
+package daemon
+
+import (
+	"cmp"
+	"fmt"
+
+	utilnet "k8s.io/apimachinery/pkg/util/net"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/apiserver"
+)
+
+// defaultNodePorts is upstream's range, also that of clusters from before there was a choice.
+const defaultNodePorts = "30000-32767"
+
+// nodePorts returns the range of node ports, the zero value if it is none.
+func (c *Config) nodePorts() apiserver.PortRange {
+	r, err := utilnet.ParsePortRange(cmp.Or(c.NodePorts, defaultNodePorts))
+	if err != nil || r.Base < 1 || r.Size < 1 {
+		return apiserver.PortRange{}
+	}
+	return apiserver.PortRange{First: int32(r.Base), Last: int32(r.Base + r.Size - 1)}
+}
+
+// checkNodePorts refuses a range with a port of the mesh, which a Service would get and not be
+// reached at.
+func (c *Config) checkNodePorts() error {
+	r := c.nodePorts()
+	if r == (apiserver.PortRange{}) {
+		return fmt.Errorf("service-node-port-range %q: want two ports like %s", c.NodePorts, defaultNodePorts)
+	}
+	if c.NodePorts == defaultNodePorts {
+		return nil // who puts the mesh's ports there knows it
+	}
+	for _, p := range (&node{Config: *c}).reservedAddresses().Ports {
+		if r.First <= int32(p.Number) && int32(p.Number) <= r.Last {
+			return hint.Add(fmt.Errorf("service-node-port-range %s: the mesh itself listens on %d", c.NodePorts, p.Number),
+				"begin at 11000; a Service of type LoadBalancer has ports like 80 on all machines")
+		}
+	}
+	return nil
+}
