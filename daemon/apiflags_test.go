@@ -1,6 +1,7 @@
 package daemon_test
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -43,6 +44,23 @@ func TestAPIFlagsSurviveARestart(t *testing.T) {
 		got.MaxReads != 9 || got.MaxWrites != 200 || got.GoawayChance != 0.01 || got.RequestTimeout != 30*time.Second || got.Profiling ||
 		strings.Join(got.HSTS, ";") != "max-age=1;includeSubDomains" {
 		t.Errorf("got %+v, audit %+v", got, got.Audit)
+	}
+}
+
+func TestTheVersionBeforeCanReadTheSettingsUnlessANewOneIsUsed(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "config.yaml")
+	_, fs := parsed(t, "--proxy-mode=ipvs")
+	if err := daemon.SaveFile(path, fs); err != nil {
+		t.Fatal(err)
+	}
+	raw, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]bool{"proxy-mode": true, "vip": false, "access-log": false, "service-node-port-range": false, "dns-clients": false} {
+		if got := strings.Contains("\n"+string(raw), "\n"+name+":"); got != want {
+			t.Errorf("the file names %s: %t, want %t", name, got, want)
+		}
 	}
 }
 

@@ -341,7 +341,13 @@ func setFlag(fs *pflag.FlagSet, key string, value any) error {
 	return fs.Set(key, text)
 }
 
-// SaveFile writes the flags' present values so that LoadFile reads them back.
+// listNewSettings returns those that the version before does not know, and would refuse in a file.
+func listNewSettings() []string {
+	return []string{"access-log", "proxy-mode", "service-node-port-range", "vip"}
+}
+
+// SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new
+// settings that are not used: there must be a way back to the version before.
 func SaveFile(path string, fs *pflag.FlagSet) error {
 	keys := map[string]any{}
 	fs.VisitAll(func(f *pflag.Flag) {
@@ -353,6 +359,13 @@ func SaveFile(path string, fs *pflag.FlagSet) error {
 		}
 		keys[f.Name] = f.Value.String()
 	})
+	defaults := pflag.NewFlagSet("defaults", pflag.ContinueOnError)
+	new(DefaultConfig()).AddFlags(defaults)
+	for _, name := range listNewSettings() {
+		if keys[name] == defaults.Lookup(name).Value.String() {
+			delete(keys, name)
+		}
+	}
 	raw, err := yaml.Marshal(keys)
 	if err != nil {
 		return fmt.Errorf("encode configuration: %w", err)
