@@ -166,7 +166,7 @@ func isTimeout(err error) bool {
 
 // splitClosed tells the ports without which a peer cannot work from those that
 // it can do without: gossip goes over TCP where UDP does not get through, and
-// VXLAN is needed only where peers share no network.
+// VXLAN is certainly needed only where peers share no network.
 func splitClosed(req identity.JoinRequest, closed []string, tunnels bool) (needed, missed []string) {
 	for _, port := range closed {
 		switch port {
@@ -184,7 +184,7 @@ func splitClosed(req identity.JoinRequest, closed []string, tunnels bool) (neede
 }
 
 // needsTunnel says whether pods of this peer and of a machine at that address
-// speak through VXLAN.
+// speak through VXLAN for certain.
 func needsTunnel(overlay string, at netip.Addr) bool {
 	switch network.Overlay(overlay) {
 	case network.OverlayAlways:

@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/network"
 )
 
 // checkJoiner tells a joiner whether it would be admitted and can be reached, and which peers
@@ -41,6 +43,10 @@ func (s *joinServer) checkJoiner(ctx context.Context, req identity.JoinRequest, 
 	if len(missed) > 0 {
 		reply.Advice = append(reply.Advice, fmt.Sprintf("%s does not reach %s at %s; open it in its firewall: until then the mesh sees a failure later",
 			s.self, req.Name, strings.Join(missed, ", ")))
+	}
+	if port := strconv.Itoa(network.VXLANPort) + "/udp"; slices.Contains(closed, port) && s.settings.Overlay != string(network.OverlayNever) {
+		reply.Advice = append(reply.Advice, fmt.Sprintf("%s does not reach %s at %s; open it in its firewall: pods may need the tunnel there",
+			s.self, req.Name, port))
 	}
 	return reply, nil
 }

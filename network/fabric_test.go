@@ -32,16 +32,22 @@ func dropPodAddresses(t *testing.T, fabric *nstest.NS, family nftables.TableFami
 			Name: "forward", Table: table, Type: nftables.ChainTypeFilter,
 			Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter,
 		})
-		for _, source := range []bool{true, false} {
-			offset := uint32(12)
-			if !source {
-				offset = 16
-			}
+		for _, field := range []struct {
+			protocol []byte
+			offset   uint32
+			begins   []byte
+		}{
+			{[]byte{8, 0}, 12, []byte{10, 244}},
+			{[]byte{8, 0}, 16, []byte{10, 244}},
+			{[]byte{0x86, 0xdd}, 8, []byte{0xfd, 0x44}},
+			{[]byte{0x86, 0xdd}, 24, []byte{0xfd, 0x44}},
+			{[]byte{8, 6}, 14, []byte{10, 244}}, // the sender of ARP, as OpenStack does
+		} {
 			c.AddRule(&nftables.Rule{Table: table, Chain: ch, Exprs: []expr.Any{
 				&expr.Meta{Key: expr.MetaKeyPROTOCOL, Register: 1},
-				&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{8, 0}},
-				&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 2},
-				&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{10, 244}},
+				&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: field.protocol},
+				&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: field.offset, Len: 2},
+				&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: field.begins},
 				&expr.Verdict{Kind: expr.VerdictDrop},
 			}})
 		}

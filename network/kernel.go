@@ -78,7 +78,7 @@ func (k *kernel) listUnderlay() ([]link, error) {
 		if isOwnLink(a.Name) || a.Flags&net.FlagLoopback != 0 || a.Flags&net.FlagUp == 0 {
 			continue
 		}
-		u := link{index: a.Index, mtu: a.MTU}
+		u := link{index: a.Index, name: a.Name, mtu: a.MTU}
 		for _, x := range addrs {
 			if p, ok := prefixOf(x.IPNet); ok && x.LinkIndex == a.Index && !p.Addr().IsLinkLocalUnicast() {
 				u.prefixes = append(u.prefixes, p)
@@ -229,7 +229,7 @@ func (k *kernel) syncAddresses(l netlink.Link, want []netip.Addr, scope int, may
 }
 
 // syncRoutes makes the routes with our protocol number those of the plan.
-// overlay is the index of the VXLAN device.
+// overlay is the index of the tunnel's device; without one its routes are left out.
 func (k *kernel) syncRoutes(p plan, overlay int, mayDelete bool) error {
 	have, err := k.ownRoutes()
 	if err != nil {
@@ -253,9 +253,13 @@ func (k *kernel) syncRoutes(p plan, overlay int, mayDelete bool) error {
 			}
 		}
 	}
-	for dst, w := range want {
+	for _, r := range p.routes {
+		w, missing := want[r.dst]
+		if !missing || r.overlay && overlay == 0 {
+			continue
+		}
 		if err := k.nl.RouteReplace(&w); err != nil {
-			errs = append(errs, fmt.Errorf("add route to %s: %w", dst, err))
+			errs = append(errs, fmt.Errorf("add route to %s: %w", r.dst, err))
 		}
 	}
 	return errors.Join(errs...)
@@ -268,9 +272,12 @@ func (r route) toNetlink(overlay int) netlink.Route {
 		return out
 	}
 	out.Type = unix.RTN_UNICAST
-	out.Gw = r.via.AsSlice()
 	out.LinkIndex = r.link
-	out.Flags = int(netlink.FLAG_ONLINK)
+	if r.via.IsValid() {
+		out.Gw, out.Flags = r.via.AsSlice(), int(netlink.FLAG_ONLINK)
+	} else {
+		out.Scope = netlink.SCOPE_LINK
+	}
 	if r.overlay {
 		out.LinkIndex = overlay
 		out.Src = r.src.AsSlice()
@@ -300,6 +307,19 @@ func (k *kernel) ownRoutes() ([]netlink.Route, error) {
 		all = append(all, have...)
 	}
 	return all, nil
+}
+
+// listTunneled returns the ranges that are routed through a tunnel now: only such
+// routes have a preferred source.
+func (k *kernel) listTunneled() (map[netip.Prefix]bool, error) {
+	have, err := k.ownRoutes()
+	out := map[netip.Prefix]bool{}
+	for _, h := range have {
+		if dst, ok := prefixOf(h.Dst); ok && h.Src != nil {
+			out[dst] = true
+		}
+	}
+	return out, err
 }
 
 func (k *kernel) dropRoutes() error {

@@ -1,5 +1,5 @@
 // Package network is the kernel adapter of the pod network: routes between
-// the peers' pod ranges, VXLAN where they share no link, masquerading of what
+// the peers' pod ranges, VXLAN where packets do not pass directly, masquerading of what
 // leaves the cluster, and the addresses that a peer serves itself.
 //
 // Its invariant: it changes only its own objects in the kernel, which have its
@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"skein.dev/skein/api/member"
@@ -25,7 +26,7 @@ import (
 const (
 	// VXLANLink is the interface of the overlay.
 	VXLANLink = "skein-vx"
-	// LocalLink is the interface that carries Config.Local.
+	// LocalLink is the interface that carries Config.Local, and the addresses of probes.
 	LocalLink = "skein-dns"
 	// RouteProtocol marks the routes to other peers' pod ranges.
 	RouteProtocol = 83
@@ -37,6 +38,7 @@ const (
 	debounce       = 50 * time.Millisecond
 	retryAfter     = 5 * time.Second
 	unverifiedPoll = time.Second
+	defaultRecheck = time.Minute
 )
 
 // Config configures a Network. Peer and Peers are required.
@@ -51,8 +53,11 @@ type Config struct {
 	// Local are addresses that this peer serves itself, such as the cluster's
 	// DNS. A dummy interface has them.
 	Local []netip.Addr
-	// Overlay says when to use VXLAN; default: where peers share no link.
+	// Overlay says when to use VXLAN; default: where pods are not reached directly.
 	Overlay Overlay
+	// Recheck is how often OverlayAuto measures again, at the cost of two echo
+	// requests for each peer on the same link; default: once a minute.
+	Recheck time.Duration
 	// VXLANPort is the UDP port of the overlay (default 8472), VNI its
 	// network identifier (default 83).
 	VXLANPort, VNI int
@@ -73,8 +78,11 @@ type Config struct {
 // Network keeps routes, links and rules in the kernel as the list of peers
 // requires.
 type Network struct {
-	cfg Config
-	log *slog.Logger
+	cfg    Config
+	log    *slog.Logger
+	prober *prober
+
+	mu sync.Mutex // held while the kernel is reconciled
 }
 
 // New checks the configuration; it touches nothing.
@@ -88,13 +96,16 @@ func New(c Config) (*Network, error) {
 	if c.VNI == 0 {
 		c.VNI = defaultVNI
 	}
+	if c.Recheck == 0 {
+		c.Recheck = defaultRecheck
+	}
 	if c.ReplicaVerified == nil {
 		c.ReplicaVerified = func() bool { return true }
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Network{cfg: c, log: c.Log}, nil
+	return &Network{cfg: c, log: c.Log, prober: newProber(c)}, nil
 }
 
 // GiveWay makes the next Run leave the pods to another network plugin.
@@ -112,6 +123,7 @@ func (n *Network) Run(ctx context.Context) error {
 	}
 	defer events.waitForGoroutines()
 	defer cancel()
+	events.done.Go(func() { n.prober.run(ctx, events.requestReconcile) })
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -159,6 +171,8 @@ func (n *Network) reconcileOnce(ctx context.Context) time.Duration {
 // Reconcile brings the kernel once to the state that the peers require. It may
 // run beside Run.
 func (n *Network) Reconcile(ctx context.Context) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	k, err := openKernel(n.cfg)
 	if err != nil {
 		return err
@@ -168,26 +182,31 @@ func (n *Network) Reconcile(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p := makePlan(n.cfg.Peer, n.cfg.Peers.Peers(), links, n.cfg.Overlay, n.cfg.ClusterCIDRs)
+	f := facts{
+		name: n.cfg.Peer, peers: n.cfg.Peers.Peers(), links: links, overlay: n.cfg.Overlay, cluster: n.cfg.ClusterCIDRs,
+		measured: n.prober.listStates(),
+	}
+	if f.tunneled, err = k.listTunneled(); err != nil {
+		return err
+	}
+	p := makePlan(f)
 	if n.cfg.Other {
-		p.routes, p.tunnels, p.podCIDRs = nil, nil, nil
+		p = plan{self: p.self}
 	}
 	// A list without this peer is not complete yet.
 	mayDelete := n.cfg.ReplicaVerified() && len(p.self.PodCIDRs) > 0
 	errs := []error{
 		k.enableForwarding(p),
-		k.syncLocalLink(n.cfg.Local, mayDelete),
+		k.syncLocalLink(slices.Concat(n.cfg.Local, p.listProbeAddresses()), mayDelete),
 		k.syncMasquerade(p.podCIDRs, mayDelete),
-		k.syncOverlayFilter(p, n.cfg.Peers.Peers(), mayDelete),
+		k.syncOverlayFilter(p, f.peers, mayDelete),
 		k.syncSenderFilter(p, mayDelete),
 		k.restorePodRoutes(),
 		k.setConntrackTimeouts(),
 	}
 	index, err := k.syncOverlay(p, underlayMTU(links, p.self), mayDelete)
-	errs = append(errs, err)
-	if err == nil {
-		errs = append(errs, k.syncRoutes(p, index, mayDelete))
-	}
+	errs = append(errs, err, k.syncRoutes(p, index, mayDelete))
+	n.prober.setPaths(p.paths, links)
 	n.log.DebugContext(ctx, "pod network reconciled", "routes", len(p.routes), "tunnels", len(p.tunnels), "mayDelete", mayDelete)
 	return errors.Join(errs...)
 }

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -28,48 +29,61 @@ func prefix(s string) netip.Prefix { return netip.MustParsePrefix(s) }
 type peer struct {
 	*nstest.NS
 	network.Peer
-	pod *nstest.NS
-	net *network.Network
+	pod  *nstest.NS
+	net  *network.Network
+	stop func() // what start has started
 }
 
 // newPeer makes the machine i with a pod, connected the way the CNI program
 // does it, which package cni tests by itself.
 func newPeer(t *testing.T, i int) *peer {
 	t.Helper()
-	p := &peer{NS: nstest.New(t), pod: nstest.New(t), Peer: network.Peer{
-		Name:     member.Name(fmt.Sprintf("p%d", i)),
-		PodCIDRs: []netip.Prefix{prefix(fmt.Sprintf("10.244.%d.0/24", i))},
-	}}
-	p.Join(t, "skp0", "", p.pod, "eth0", p.podAddr()+"/32")
+	return newPeerWith(t, i, prefix(fmt.Sprintf("10.244.%d.0/24", i)))
+}
+
+// newPeerWith makes it with these pod ranges.
+func newPeerWith(t *testing.T, i int, ranges ...netip.Prefix) *peer {
+	t.Helper()
+	p := &peer{NS: nstest.New(t), pod: nstest.New(t), Peer: network.Peer{Name: member.Name(fmt.Sprintf("p%d", i)), PodCIDRs: ranges}}
+	p.Join(t, "skp0", "", p.pod, "eth0", "")
 	var mac net.HardwareAddr
 	p.Do(t, func() error {
 		l, err := netlink.LinkByName("skp0")
-		if err != nil {
-			return err
+		if err == nil {
+			mac = l.Attrs().HardwareAddr
 		}
-		mac = l.Attrs().HardwareAddr
-		_, dst, err := net.ParseCIDR(p.podAddr() + "/32")
-		if err != nil {
-			return err
-		}
-		return netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: dst, Scope: netlink.SCOPE_LINK})
+		return err
 	})
-	p.pod.Do(t, func() error {
-		l, err := netlink.LinkByName("eth0")
-		if err != nil {
-			return err
+	for _, r := range ranges {
+		a, gw := podAddrIn(r), net.IPv4(169, 254, 1, 1)
+		if a.Is6() {
+			gw = net.ParseIP("fe80::1")
 		}
-		gw := net.IPv4(169, 254, 1, 1)
-		n := &netlink.Neigh{LinkIndex: l.Attrs().Index, IP: gw, HardwareAddr: mac, State: netlink.NUD_PERMANENT}
-		if err := netlink.NeighSet(n); err != nil {
-			return err
-		}
-		return netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Gw: gw, Flags: int(netlink.FLAG_ONLINK)})
-	})
+		p.pod.Address(t, "eth0", netip.PrefixFrom(a, a.BitLen()).String())
+		routeTo(t, p.NS, "skp0", a.String())
+		p.pod.Do(t, func() error {
+			l, err := netlink.LinkByName("eth0")
+			if err != nil {
+				return err
+			}
+			n := &netlink.Neigh{LinkIndex: l.Attrs().Index, IP: gw, HardwareAddr: mac, State: netlink.NUD_PERMANENT}
+			if err := netlink.NeighSet(n); err != nil {
+				return err
+			}
+			return netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Gw: gw, Flags: int(netlink.FLAG_ONLINK)})
+		})
+	}
 	return p
 }
 
-func (p *peer) podAddr() string { return strings.Replace(p.PodCIDRs[0].String(), "0/24", "5", 1) }
+func podAddrIn(r netip.Prefix) netip.Addr {
+	raw := r.Addr().AsSlice()
+	raw[len(raw)-1] = 5
+	a, _ := netip.AddrFromSlice(raw)
+	return a
+}
+
+func (p *peer) podAddr() string { return podAddrIn(p.PodCIDRs[0]).String() }
 
 // onLink puts the machine on a fabric bridge with the address.
 func (p *peer) onLink(t *testing.T, fabric *nstest.NS, bridge, ip string) {
@@ -97,12 +111,13 @@ func (p *peer) start(t *testing.T, c network.Config) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- n.Run(ctx) }()
-	t.Cleanup(func() {
+	p.stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {
 			t.Errorf("run of %s: %v", p.Name, err)
 		}
 	})
+	t.Cleanup(p.stop)
 }
 
 // ask connects to a server in another namespace and returns the address the
@@ -145,7 +160,7 @@ func askBy(t *testing.T, from, to *nstest.NS, at, by string) (string, error) {
 func eventually(t *testing.T, what string, try func() error) {
 	t.Helper()
 	var err error
-	for range 40 {
+	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); {
 		if err = try(); err == nil {
 			return
 		}
@@ -157,7 +172,7 @@ func eventually(t *testing.T, what string, try func() error) {
 func reaches(t *testing.T, from, to *nstest.NS, at, wantSource string) {
 	t.Helper()
 	eventually(t, "reach "+at, func() error {
-		got, err := ask(t, from, to, at+":8080")
+		got, err := ask(t, from, to, net.JoinHostPort(at, "8080"))
 		if err == nil && got != wantSource {
 			err = fmt.Errorf("it saw %s, want %s", got, wantSource)
 		}
@@ -179,9 +194,7 @@ func TestPodsReachEachOtherOverASharedLink(t *testing.T) {
 	reaches(t, a.pod, b.pod, b.podAddr(), a.podAddr())
 	reaches(t, b.pod, a.pod, a.podAddr(), b.podAddr())
 	reaches(t, a.NS, b.pod, b.podAddr(), "192.168.7.1")
-	if name := network.VXLANLink; hasLink(a, name) {
-		t.Errorf("%s was made, though the peers share a link", name)
-	}
+	hasNoTunnel(t, a)
 
 	t.Run("what somebody deletes comes back", func(t *testing.T) {
 		a.Do(t, func() error {
@@ -217,7 +230,7 @@ func (p *peer) routes(t *testing.T) string {
 	t.Helper()
 	var out []string
 	p.Do(t, func() error {
-		rs, err := netlink.RouteList(nil, netlink.FAMILY_V4)
+		rs, err := netlink.RouteList(nil, netlink.FAMILY_ALL)
 		for _, r := range rs {
 			out = append(out, r.String())
 		}

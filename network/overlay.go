@@ -55,6 +55,10 @@ func (k *kernel) syncOverlay(p plan, mtu int, mayDelete bool) (int, error) {
 	if err := k.syncAddresses(have, addresses, unix.RT_SCOPE_UNIVERSE, mayDelete); err != nil {
 		return 0, err
 	}
+	// Loosely (RFC 3704): the other peer may send through the tunnel while this one does not.
+	if err := setSysctl(k.cfg.NetNS, "net/ipv4/conf/"+VXLANLink+"/rp_filter", "2"); err != nil {
+		return 0, err
+	}
 	index := have.Attrs().Index
 	return index, errors.Join(k.syncForwardingTable(index, p.tunnels, mayDelete), k.syncTunnelNeighbours(index, p.tunnels, mayDelete))
 }
@@ -64,7 +68,7 @@ func (k *kernel) vxlanDevice(p plan, mtu int) *netlink.Vxlan {
 	la.Name, la.HardwareAddr, la.MTU = VXLANLink, tunnelMAC(p.self), mtu-vxlanOverhead
 	return &netlink.Vxlan{
 		LinkAttrs: la, VxlanId: k.cfg.VNI, Port: k.cfg.VXLANPort,
-		SrcAddr: p.self.Addresses[0].AsSlice(), Learning: false,
+		SrcAddr: p.vtep.AsSlice(), Learning: false,
 	}
 }
 

@@ -25,7 +25,7 @@ func (k *kernel) syncOverlayFilter(p plan, peers []Peer, mayDelete bool) error {
 	if len(p.tunnels) > 0 {
 		for _, peer := range peers {
 			for _, a := range peer.Addresses {
-				machines = append(machines, netip.PrefixFrom(a, a.BitLen()))
+				machines = append(machines, hostPrefix(a))
 			}
 		}
 	}

@@ -15,8 +15,8 @@ type Overlay string
 
 // The modes of the overlay.
 const (
-	OverlayAuto   Overlay = "auto"   // where two peers share no link; the default
-	OverlayAlways Overlay = "always" // everywhere: for networks that drop packets with pod addresses
+	OverlayAuto   Overlay = "auto"   // where pods are not reached directly; the default
+	OverlayAlways Overlay = "always" // everywhere
 	OverlayNever  Overlay = "never"  // nowhere: the network itself routes pod ranges
 )
 
@@ -34,6 +34,7 @@ func ParseOverlay(s string) (Overlay, error) {
 // link is an interface of the machine with its subnets.
 type link struct {
 	index    int
+	name     string
 	mtu      int
 	prefixes []netip.Prefix
 }
@@ -42,8 +43,8 @@ type link struct {
 // through the VXLAN device.
 type route struct {
 	dst     netip.Prefix
-	via     netip.Addr
-	link    int // interface index; 0 with overlay, whose device may not exist yet
+	via     netip.Addr // none: dst is on the link itself
+	link    int        // interface index; 0 with overlay, whose device may not exist yet
 	overlay bool
 	src     netip.Addr // preferred source, only with overlay
 	reject  bool       // this peer's own range: addresses without a pod are unreachable
@@ -59,57 +60,142 @@ type tunnel struct {
 
 // plan is the desired state of the kernel.
 type plan struct {
-	routes   []route
+	routes   []route // in the order in which they can be added
 	tunnels  []tunnel
+	paths    map[directPath]pathState // what is measured
+	vtep     netip.Addr               // this machine's end of the tunnels
 	self     Peer
 	podCIDRs []netip.Prefix // of the whole cluster: not masqueraded between each other
 }
 
+// facts are what a plan is made from.
+type facts struct {
+	name    member.Name
+	peers   []Peer
+	links   []link
+	overlay Overlay
+	cluster []netip.Prefix
+	// measured has the paths that this process has measured. The others stay as an
+	// earlier one has left them: tunneled are the ranges that it routes through the tunnel.
+	measured map[directPath]pathState
+	tunneled map[netip.Prefix]bool
+}
+
 // makePlan computes the desired state. It is pure. Peers without a pod range or
 // address are left out; if the list lacks this peer, the plan has no routes.
-func makePlan(name member.Name, peers []Peer, links []link, overlay Overlay, cluster []netip.Prefix) plan {
-	var p plan
-	local := slices.Clone(cluster)
-	for _, peer := range peers {
+func makePlan(f facts) plan {
+	p := plan{paths: map[directPath]pathState{}}
+	local := slices.Clone(f.cluster)
+	for _, peer := range f.peers {
 		local = append(local, peer.PodCIDRs...)
-		if peer.Name == name {
+		if peer.Name == f.name {
 			p.self = peer
 		}
 	}
 	p.podCIDRs = mergePrefixes(local)
+	p.vtep = findAddress(p.self, tunnelsUseIPv4(f.peers))
 	for _, c := range p.self.PodCIDRs {
 		p.routes = append(p.routes, route{dst: c.Masked(), reject: true})
 	}
-	for _, peer := range peers {
-		if peer.Name != name && len(peer.Addresses) > 0 {
-			p.addPeer(peer, links, overlay)
+	for _, peer := range f.peers {
+		if peer.Name != f.name && len(peer.Addresses) > 0 {
+			for _, c := range peer.PodCIDRs {
+				p.addRange(c.Masked(), peer, f)
+			}
 		}
 	}
 	return p
 }
 
-func (p *plan) addPeer(peer Peer, links []link, overlay Overlay) {
-	for _, c := range peer.PodCIDRs {
-		c = c.Masked()
-		is4 := c.Addr().Is4()
-		if overlay != OverlayAlways {
-			if via, l, ok := findSharedLink(peer, links, is4); ok {
-				p.routes = append(p.routes, route{dst: c, via: via, link: l})
-				continue
-			}
+// addRange adds the way to one pod range of another peer.
+func (p *plan) addRange(c netip.Prefix, peer Peer, f facts) {
+	is4 := c.Addr().Is4()
+	via, index, shared := findSharedLink(peer, f.links, is4)
+	direct := route{dst: c, via: via, link: index}
+	switch {
+	case f.overlay == OverlayNever || f.overlay != OverlayAlways && !p.canTunnel(peer, is4):
+		if shared {
+			p.routes = append(p.routes, direct)
 		}
-		src := tunnelAddress(p.self, is4)
-		if overlay == OverlayNever || !src.IsValid() || len(p.self.Addresses) == 0 {
-			continue
+		return
+	// To a peer without an address of the family the other has no direct way back.
+	case f.overlay == OverlayAlways || !shared || !findAddress(p.self, is4).IsValid():
+		if p.canTunnel(peer, is4) {
+			p.routes = append(p.routes, p.addTunnel(peer, c))
 		}
-		g := tunnelAddress(peer, is4)
-		p.routes = append(p.routes, route{dst: c, via: g, overlay: true, src: src})
-		t := tunnel{address: g, mac: tunnelMAC(peer), vtep: peer.Addresses[0]}
-		if !slices.ContainsFunc(p.tunnels, func(o tunnel) bool { return o.address == t.address }) {
-			p.tunnels = append(p.tunnels, t)
+		return
+	}
+	path := directPath{peer: peer.Name, from: probeAddress(p.self, is4), to: probeAddress(peer, is4), via: via}
+	state, ok := f.measured[path]
+	if !ok {
+		state = pathState{tunneled: f.tunneled[c], hasTunnel: f.tunneled[c]}
+	}
+	p.paths[path] = state
+	if state.hasTunnel {
+		if through := p.addTunnel(peer, c); state.tunneled {
+			direct.dst = hostPrefix(path.to) // probes go on trying it
+			p.routes = append(p.routes, direct, through)
+			return
 		}
 	}
+	p.routes = append(p.routes, direct)
 }
+
+// canTunnel reports whether both peers have the addresses for a tunnel between their
+// pods of one family.
+func (p *plan) canTunnel(peer Peer, is4 bool) bool {
+	return tunnelAddress(p.self, is4).IsValid() && p.vtep.IsValid() && findAddress(peer, p.vtep.Is4()).IsValid()
+}
+
+// addTunnel adds the tunnel to a peer and the route to its far end, and returns the
+// route that leads the range c through it.
+func (p *plan) addTunnel(peer Peer, c netip.Prefix) route {
+	far, near := tunnelAddress(peer, c.Addr().Is4()), tunnelAddress(p.self, c.Addr().Is4())
+	if !slices.ContainsFunc(p.tunnels, func(t tunnel) bool { return t.address == far }) {
+		p.tunnels = append(p.tunnels, tunnel{address: far, mac: tunnelMAC(peer), vtep: findAddress(peer, p.vtep.Is4())})
+		// Probes need it; and IPv6 takes no gateway that is routed to another interface.
+		p.routes = append(p.routes, route{dst: hostPrefix(far), overlay: true, src: near})
+	}
+	return route{dst: c, via: far, overlay: true, src: near}
+}
+
+// listProbeAddresses returns the addresses at which this peer answers direct probes.
+func (p *plan) listProbeAddresses() []netip.Addr {
+	var out []netip.Addr
+	for path := range p.paths {
+		if !slices.Contains(out, path.from) {
+			out = append(out, path.from)
+		}
+	}
+	return out
+}
+
+// tunnelsUseIPv4 returns the address family between the machines, of which a VXLAN
+// device has one: that which most peers have, IPv4 among equals.
+func tunnelsUseIPv4(peers []Peer) bool {
+	lead := 0
+	for _, p := range peers {
+		if findAddress(p, true).IsValid() {
+			lead++
+		}
+		if findAddress(p, false).IsValid() {
+			lead--
+		}
+	}
+	return lead >= 0
+}
+
+// findAddress returns the machine's first address of a family, if it has one.
+func findAddress(p Peer, is4 bool) netip.Addr {
+	for _, a := range p.Addresses {
+		if a.Is4() == is4 {
+			return a
+		}
+	}
+	return netip.Addr{}
+}
+
+func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
 // findSharedLink returns an address of the peer in a subnet of this machine, and
 // the interface.
@@ -133,10 +219,14 @@ func findSharedLink(peer Peer, links []link, is4 bool) (via netip.Addr, index in
 // after the network's. It is the far end of the peer's tunnel and the source of
 // what the machine itself sends into tunnels, so that replies come back the same
 // way.
-func tunnelAddress(p Peer, is4 bool) netip.Addr {
+func tunnelAddress(p Peer, is4 bool) netip.Addr { return probeAddress(p, is4).Next() }
+
+// probeAddress returns the network address of a peer's pod range, which no pod gets.
+// Probes between two of them are pods' packets to the network.
+func probeAddress(p Peer, is4 bool) netip.Addr {
 	for _, c := range p.PodCIDRs {
 		if c.Addr().Is4() == is4 {
-			return c.Masked().Addr().Next()
+			return c.Masked().Addr()
 		}
 	}
 	return netip.Addr{}
