@@ -140,7 +140,7 @@ func (c *Config) addClusterFlags(fs *pflag.FlagSet) {
 func (c *Config) addPodFlags(fs *pflag.FlagSet) {
 	fs.StringVar((*string)(&c.Engine), "engine", string(c.Engine), "what runs pods on this peer: containerd, or none for an API server without a Node")
 	fs.StringVar(&c.RuntimeEndpoint, "runtime-endpoint", c.RuntimeEndpoint, "CRI socket of an engine of your own (default: the embedded containerd)")
-	fs.StringVar(&c.CNIConfDir, "cni-conf-dir", c.CNIConfDir, "directory of network configurations; another network's there connects the pods in place of Skein's, from the next start on (default: cni/net.d in the data directory, /etc/cni/net.d with --runtime-endpoint)")
+	fs.StringVar(&c.CNIConfDir, "cni-conf-dir", c.CNIConfDir, "directory of network configurations; another network's there connects the pods in place of Skein's (default: cni/net.d in the data directory, /etc/cni/net.d with --runtime-endpoint)")
 	fs.StringVar((*string)(&c.ProxyMode), "proxy-mode", string(c.ProxyMode), "what leads connections to Services to their pods: nftables, ipvs, or userspace (the daemon itself, without NetworkPolicies); auto is nftables where the kernel has it, else userspace")
 	fs.StringSliceVar(&c.EvictionHard, "eviction-hard", c.EvictionHard, `thresholds below which pods are evicted, such as "imagefs.available<15%" (default: the kubelet's)`)
 	fs.IntVar(&c.ImageHigh, "image-gc-high-threshold", c.ImageHigh, "percentage of the images' disk in use from which on unused images are removed; 100 keeps them all")

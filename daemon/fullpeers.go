@@ -177,7 +177,7 @@ func (f *fullPeers) connectTo(ctx context.Context, p *fullPeer) error {
 		return err
 	}
 	f.applyChange(ctx, func() { p.session, p.report = session, nil })
-	if now := f.currentHello(); now != hello { // sayAuthorities did not find this session yet
+	if now := f.currentHello(); now != hello { // changeHello did not find this session yet
 		_ = session.Send(presence.Message{Hello: &now}) // else Run finds out
 	}
 	defer f.applyChange(ctx, func() { p.session, p.following = nil, false })
@@ -362,7 +362,9 @@ func (f *fullPeers) applyReportLocked(ctx context.Context, report []presence.Pee
 			Name: p.Name, ServerID: p.ServerID, Addresses: p.Addresses, Zone: p.Zone, Version: p.Version, Worker: p.Worker, State: p.State,
 		})
 		if len(p.PodCIDRs) > 0 {
-			hosts = append(hosts, network.Peer{Name: p.Name, Addresses: p.Addresses, PodCIDRs: p.PodCIDRs})
+			hosts = append(hosts, network.Peer{
+				Name: p.Name, Addresses: p.Addresses, PodCIDRs: p.PodCIDRs, MTU: int(p.Uplink.MTU),
+			})
 		}
 		if !p.Worker {
 			at := netip.AddrPortFrom(p.Addresses[0], p.Port).String()
@@ -408,8 +410,13 @@ func (f *fullPeers) sayBye() { f.sendToAll(presence.Message{Bye: presence.Restar
 
 // sayAuthorities tells all full peers which authorities the worker knows now.
 func (f *fullPeers) sayAuthorities(hash string) {
+	f.changeHello(func(h *presence.Hello) { h.Authorities = hash })
+}
+
+// changeHello changes what the worker says of itself, and tells all full peers.
+func (f *fullPeers) changeHello(change func(*presence.Hello)) {
 	f.mu.Lock()
-	f.hello.Authorities = hash
+	change(&f.hello)
 	hello := f.hello
 	f.mu.Unlock()
 	f.sendToAll(presence.Message{Hello: &hello})

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
@@ -64,6 +63,7 @@ type node struct {
 	engine   *engine.Engine
 	exchange *engine.Exchange // of images, with other peers; nil: there is none
 	network  *network.Network
+	uplink   ownUplink
 	proxy    *proxy.Proxy
 	policies *policy.Enforcer
 	ingress  *ingress.Server // nil: not on this machine
@@ -108,10 +108,7 @@ func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 	if n.datapath, err = network.ChooseDatapath(n.ProxyMode); err != nil {
 		return err
 	}
-	if n.network, err = network.New(network.Config{
-		Peer: n.record.Name, Peers: n.feed, ClusterCIDRs: n.ClusterCIDRs, Local: dnsAddrs, Overlay: network.Overlay(n.Overlay),
-		ReplicaVerified: n.replicaVerified, Log: n.log.With("component", "network"), Datapath: n.datapath,
-	}); err != nil {
+	if err := n.makeNetwork(); err != nil {
 		return err
 	}
 	kit, err := newKits().makeKit(ctx, n.eventSource("proxy"), "system:kube-proxy")
@@ -244,7 +241,7 @@ func (n *node) topologyLabels() map[string]string {
 func (n *node) nodeParts() []Part {
 	parts := []Part{
 		{Name: "troubles", Run: n.showTroubles},                // on the Node: parts that fail
-		{Name: "network", Run: n.runNetwork, Restart: true},    // before pods: their addresses and routes
+		{Name: "network", Run: n.network.Run, Restart: true},   // before pods: their addresses and routes
 		{Name: "proxy", Run: n.runProxy, Restart: true},        // before pods: they ask services at once
 		{Name: "policies", Run: n.policies.Run, Restart: true}, // before pods: none starts without its rules
 		{Name: "names", Run: n.keepNames, Restart: true},       // for the standby, which answers while the daemon is away
@@ -264,26 +261,6 @@ func (n *node) nodeParts() []Part {
 		parts = append(parts, Part{Name: "images", Run: n.exchange.Run}) // other peers ask for ours
 	}
 	return parts
-}
-
-// runNetwork connects the pod network and tells the container runtime how
-// pods join it.
-func (n *node) runNetwork(ctx context.Context) error {
-	mtu, err := n.network.MTU()
-	if err != nil {
-		return err
-	}
-	other, err := network.WriteCNIConfig(network.CNIConfig{
-		Dir: n.engine.CNIConfDir(), Ranges: n.record.PodCIDRs, DataDir: filepath.Join(n.DataDir, networkDir), MTU: mtu,
-	})
-	if err != nil {
-		return err
-	}
-	if other != "" {
-		n.log.InfoContext(ctx, "another network configuration is used for pods", "file", other)
-		n.network.GiveWay()
-	}
-	return n.network.Run(ctx)
 }
 
 // runProvisioner makes volumes once the API knows what its user may do.

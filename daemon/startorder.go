@@ -6,6 +6,7 @@ import (
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/link/presence"
 )
 
 const statusPath = status.Path
@@ -101,7 +102,11 @@ func (p *peer) recordSelf(ctx context.Context) error {
 		}
 		return rememberPeer(ctx, p.store, p.record.Name, fingerprint)
 	})
-	<-ctx.Done()
+	p.uplink.follow(ctx, func(u presence.Uplink) {
+		p.retryUntilDone(ctx, "record own uplink", func(ctx context.Context) error {
+			return recordUplink(ctx, p.peers, p.record.Name, p.record.ServerID, u)
+		})
+	})
 	return nil
 }
 

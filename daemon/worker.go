@@ -131,6 +131,7 @@ func (w *worker) listParts() []Part {
 	}
 	parts = append(parts, w.nodeParts()...)
 	parts = append(parts,
+		Part{Name: "uplink", Run: w.sayUplink},                                  // for the pod networks of the others
 		Part{Name: "ease", Run: keepHeapSmall(w.log, func() {}), Restart: true}, // after the start: what that took goes back to the system
 		Part{Name: "goodbye", Run: w.sayGoodbye},                                // while the full peers can still hear it
 	)

@@ -52,13 +52,13 @@ type workerSession struct {
 	authorities chan string // the hash of those that the worker knows, if it has said another one
 }
 
-// noteAuthorities puts hash in the place of what was said before.
-func (s *workerSession) noteAuthorities(hash string) {
+// putLatest puts v in the place of what c, of capacity 1, still holds. Nobody else may send to c.
+func putLatest[T any](c chan T, v T) {
 	select {
-	case <-s.authorities:
+	case <-c:
 	default:
 	}
-	s.authorities <- hash // the session's reader alone sends
+	c <- v
 }
 
 // workerRequest is the body of a POST: a request for new certificates.
@@ -201,10 +201,11 @@ func (s *workerServer) runSession(ctx context.Context, session *presence.Session
 		_ = session.Close()
 		return
 	}
-	boot := ""
+	boot, uplinks := "", make(chan presence.Uplink, 1)
 	err := session.Run(ctx, func(m presence.Message) error {
 		if m.Hello != nil {
-			own.noteAuthorities(m.Hello.Authorities)
+			putLatest(own.authorities, m.Hello.Authorities)
+			putLatest(uplinks, m.Hello.Uplink)
 		}
 		switch {
 		case m.Hello != nil && boot == "":
@@ -214,7 +215,10 @@ func (s *workerServer) runSession(ctx context.Context, session *presence.Session
 				Zone: worker.Spec.Zone, Version: m.Hello.Version, Boot: boot,
 			})
 			reports.Go(func() { s.sendReports(ctx, own, name) })
-			reports.Go(func() { s.recordAddress(ctx, worker, at) })
+			reports.Go(func() {
+				s.recordAddress(ctx, worker, at)
+				s.keepUplink(ctx, worker, uplinks)
+			})
 		case m.Bye != "":
 			s.pool.ReportWorkerStop(name, boot, gossip.Restarting)
 		}
@@ -306,7 +310,7 @@ func (m *membership) describePeers() []presence.Peer {
 		out = append(out, presence.Peer{
 			Name: member.Name(p.Name), ServerID: member.ServerID(p.Spec.ServerID), Fingerprint: p.Spec.Fingerprint,
 			Addresses: currentAddresses(p, its), Port: uint16(p.Spec.Port), Zone: p.Spec.Zone, Version: its.Version, State: its.State,
-			PodCIDRs: parseValidPrefixes(p.Spec.PodCIDRs), Worker: p.Spec.Class == v1alpha1.Worker,
+			PodCIDRs: parseValidPrefixes(p.Spec.PodCIDRs), Worker: p.Spec.Class == v1alpha1.Worker, Uplink: uplinkOf(p),
 		})
 	}
 	return out

@@ -2,6 +2,7 @@ package network
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,11 +12,14 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/fsnotify/fsnotify"
+
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/network/cni"
+	"skein.dev/skein/network/ns"
 )
 
-// CNIConfig configures WriteCNIConfig.
+// CNIConfig describes the container runtime's configuration of the pod network.
 type CNIConfig struct {
 	// Dir is the container runtime's directory of network configurations. It is
 	// created if it does not exist.
@@ -24,49 +28,100 @@ type CNIConfig struct {
 	Ranges []netip.Prefix
 	// DataDir is the directory of the plugin's address allocations.
 	DataDir string
-	// MTU of the pods' interfaces; [Network.MTU] returns it.
-	MTU int
 	// Type is the plugin's program name; default [cni.Type].
 	Type string
 }
 
 const conflistName = "10-skein.conflist"
 
-// WriteCNIConfig makes the container runtime use Skein's pod network, unless the
-// directory has another network's configuration: then it removes ours and
-// returns the other's file name. The file is replaced atomically, and only if it
-// changes.
-func WriteCNIConfig(c CNIConfig) (other string, err error) {
-	if len(c.Ranges) == 0 {
-		return "", errors.New("write network configuration: no pod CIDRs")
+// errNoCNIConfig says that the container runtime cannot connect pods.
+var errNoCNIConfig = errors.New("tell the container runtime of the pod network")
+
+// watchCNIDir has Run reconcile whenever the runtime's network configurations change,
+// until ctx ends.
+func (n *Network) watchCNIDir(ctx context.Context, e *events) {
+	if n.cfg.CNI == nil {
+		return
 	}
-	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
-		return "", fmt.Errorf("create network configuration directory: %w", err)
+	w, err := fsnotify.NewWatcher()
+	if err == nil {
+		e.done.Go(func() {
+			defer w.Close()
+			for {
+				select {
+				case <-ctx.Done():
+					return
+				case <-w.Events:
+				case <-w.Errors: // events were lost
+				}
+				e.requestReconcile()
+			}
+		})
+		err = errors.Join(os.MkdirAll(n.cfg.CNI.Dir, 0o755), w.Add(n.cfg.CNI.Dir))
+	}
+	if err != nil {
+		n.log.WarnContext(ctx, "cannot watch for the configurations of other networks", "directory", n.cfg.CNI.Dir, "err", err)
+	}
+}
+
+// syncCNIConfigLocked makes the container runtime use Skein's pod network, unless the
+// directory has another network's configuration: then it removes ours, and n.other
+// names the other.
+func (n *Network) syncCNIConfigLocked(ctx context.Context, mtu int) error {
+	c := n.cfg.CNI
+	if c == nil {
+		return nil
+	}
+	other, err := findForeignConfig(c.Dir)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNoCNIConfig, err)
+	}
+	switch {
+	case other == n.other:
+	case other != "":
+		n.log.InfoContext(ctx, "another network connects the pods; delete those that run, so that it has them too", "file", other)
+	default:
+		n.log.InfoContext(ctx, "the other network has gone; delete the pods that it has connected", "file", n.other)
+	}
+	if n.other = other; other != "" {
+		err = RemoveCNIConfig(c.Dir)
+	} else {
+		err = c.writeConflist(n.cfg.NetNS, mtu)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNoCNIConfig, err)
+	}
+	return nil
+}
+
+// writeConflist replaces the configuration file atomically, and only if it changes.
+func (c CNIConfig) writeConflist(netns string, mtu int) error {
+	if len(c.Ranges) == 0 {
+		return errors.New("write network configuration: no pod CIDRs")
+	}
+	want, err := c.renderConflist(mtu)
+	if err != nil {
+		return err
 	}
 	path := filepath.Join(c.Dir, conflistName)
-	other, err = findForeignConfig(c.Dir)
-	if err != nil {
-		return "", err
+	have, err := os.ReadFile(path)
+	if err == nil && bytes.Equal(have, want) {
+		return nil
 	}
-	if other != "" {
-		return other, RemoveCNIConfig(c.Dir)
+	if errors.Is(err, fs.ErrNotExist) { // the runtime has told another plugin of our pods that have ended since
+		if err := ns.Do(netns, func() error { return cni.ReleaseUnlinked(c.DataDir) }); err != nil {
+			return err
+		}
 	}
-	want, err := c.renderConflist()
-	if err != nil {
-		return "", err
+	if err := errors.Join(os.MkdirAll(c.Dir, 0o755), atomicfile.Write(path, want, 0o600)); err != nil {
+		return fmt.Errorf("write network configuration: %w", err)
 	}
-	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, want) {
-		return "", nil
-	}
-	if err := atomicfile.Write(path, want, 0o600); err != nil {
-		return "", fmt.Errorf("write network configuration: %w", err)
-	}
-	return "", nil
+	return nil
 }
 
 // renderConflist returns the configuration file.
-func (c CNIConfig) renderConflist() ([]byte, error) {
-	plugin := cni.Conf{Ranges: c.Ranges, DataDir: c.DataDir, MTU: c.MTU}
+func (c CNIConfig) renderConflist(mtu int) ([]byte, error) {
+	plugin := cni.Conf{Ranges: c.Ranges, DataDir: c.DataDir, MTU: mtu}
 	plugin.Type, plugin.Capabilities = c.Type, map[string]bool{"bandwidth": true}
 	if plugin.Type == "" {
 		plugin.Type = cni.Type
@@ -91,7 +146,7 @@ func (c CNIConfig) renderConflist() ([]byte, error) {
 	return append(out, '\n'), nil
 }
 
-// RemoveCNIConfig removes what [WriteCNIConfig] has written to dir.
+// RemoveCNIConfig removes what a [Network] has written to dir.
 func RemoveCNIConfig(dir string) error {
 	if err := os.Remove(filepath.Join(dir, conflistName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove own network configuration: %w", err)
@@ -102,7 +157,7 @@ func RemoveCNIConfig(dir string) error {
 // findForeignConfig returns the name of the first configuration file that is not ours.
 func findForeignConfig(dir string) (string, error) {
 	es, err := os.ReadDir(dir)
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("list network configurations: %w", err)
 	}
 	for _, e := range es {

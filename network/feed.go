@@ -15,6 +15,8 @@ type Peer struct {
 	Addresses []netip.Addr
 	// PodCIDRs are the ranges of the peer's pods.
 	PodCIDRs []netip.Prefix
+	// MTU is that of the machine's link, as its Config.ReportMTU was told; 0: not known.
+	MTU int
 }
 
 // Source lists the peers, this one included. Both methods are safe for
@@ -50,7 +52,7 @@ func (f *Feed) Set(peers []Peer) {
 }
 
 func samePeer(a, b Peer) bool {
-	return a.Name == b.Name && slices.Equal(a.Addresses, b.Addresses) && slices.Equal(a.PodCIDRs, b.PodCIDRs)
+	return a.Name == b.Name && a.MTU == b.MTU && slices.Equal(a.Addresses, b.Addresses) && slices.Equal(a.PodCIDRs, b.PodCIDRs)
 }
 
 // Peers implements [Source].

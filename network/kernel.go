@@ -115,7 +115,7 @@ func (k *kernel) enableForwarding(p plan) error {
 	if slices.ContainsFunc(p.podCIDRs, func(c netip.Prefix) bool { return c.Addr().Is4() }) {
 		errs = append(errs, setSysctl(k.cfg.NetNS, "net/ipv4/ip_forward", "1"))
 	}
-	if slices.ContainsFunc(p.podCIDRs, func(c netip.Prefix) bool { return c.Addr().Is6() }) {
+	if hasIPv6(p.podCIDRs) {
 		errs = append(errs, setSysctl(k.cfg.NetNS, "net/ipv6/conf/all/forwarding", "1"))
 	}
 	return errors.Join(errs...)
@@ -273,6 +273,7 @@ func (r route) toNetlink(overlay int) netlink.Route {
 	}
 	out.Type = unix.RTN_UNICAST
 	out.LinkIndex = r.link
+	out.MTU, out.MTULock = r.mtu, r.mtu > 0 && r.dst.Addr().Is6() // older kernels forward IPv6 by a locked one only
 	if r.via.IsValid() {
 		out.Gw, out.Flags = r.via.AsSlice(), int(netlink.FLAG_ONLINK)
 	} else {
@@ -292,7 +293,7 @@ func sameRoute(h, w netlink.Route) bool {
 	if w.Type == unix.RTN_UNREACHABLE {
 		return true // the kernel lists it with the loopback interface for IPv6
 	}
-	return h.LinkIndex == w.LinkIndex && h.Gw.Equal(w.Gw) && h.Src.Equal(w.Src)
+	return h.LinkIndex == w.LinkIndex && h.Gw.Equal(w.Gw) && h.Src.Equal(w.Src) && h.MTU == w.MTU
 }
 
 // ownRoutes returns the routes with our protocol number.

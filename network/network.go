@@ -8,6 +8,7 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,7 +35,6 @@ const (
 	VXLANPort = 8472
 
 	defaultVNI     = 83
-	vxlanOverhead  = 50 // outer Ethernet, IPv4, UDP, VXLAN
 	debounce       = 50 * time.Millisecond
 	retryAfter     = 5 * time.Second
 	unverifiedPoll = time.Second
@@ -47,6 +47,8 @@ type Config struct {
 	Peer member.Name
 	// Peers are all peers with their pod ranges.
 	Peers Source
+	// Addresses are this machine's, by which its link is found; default: those in Peers.
+	Addresses []netip.Addr
 	// ClusterCIDRs are the ranges that peers' ranges are cut from; traffic
 	// between them keeps its source address.
 	ClusterCIDRs []netip.Prefix
@@ -61,9 +63,13 @@ type Config struct {
 	// VXLANPort is the UDP port of the overlay (default 8472), VNI its
 	// network identifier (default 83).
 	VXLANPort, VNI int
-	// Other is set if another network plugin connects the pods. Then only Local
-	// is kept, and the rest of an earlier run is removed.
-	Other bool
+	// CNI says how the container runtime is told of the pod network; nil: it is not.
+	// For as long as another network's configuration is in its directory, only Local
+	// is kept in the kernel.
+	CNI *CNIConfig
+	// ReportMTU is called with the MTU of the machine's link, at first and when that
+	// has changed. It must not block, and may be nil.
+	ReportMTU func(int)
 	// Datapath is the machine's; default: that with nftables.
 	Datapath Datapath
 	// NetNS is the path of the network namespace to work in; default: the
@@ -82,7 +88,9 @@ type Network struct {
 	log    *slog.Logger
 	prober *prober
 
-	mu sync.Mutex // held while the kernel is reconciled
+	mu      sync.Mutex // held while the kernel is reconciled; guards the fields below
+	linkMTU int        // as last seen; 0: never
+	other   string     // the configuration of the network that has the pods; "": none
 }
 
 // New checks the configuration; it touches nothing.
@@ -99,6 +107,9 @@ func New(c Config) (*Network, error) {
 	if c.Recheck == 0 {
 		c.Recheck = defaultRecheck
 	}
+	if c.ReportMTU == nil {
+		c.ReportMTU = func(int) {}
+	}
 	if c.ReplicaVerified == nil {
 		c.ReplicaVerified = func() bool { return true }
 	}
@@ -108,12 +119,10 @@ func New(c Config) (*Network, error) {
 	return &Network{cfg: c, log: c.Log, prober: newProber(c)}, nil
 }
 
-// GiveWay makes the next Run leave the pods to another network plugin.
-func (n *Network) GiveWay() { n.cfg.Other = true }
-
 // Run reconciles the kernel until ctx ends: at the start, at each change of the
-// peers and of the kernel's links, addresses and routes, and again after an
-// error. It returns an error only if netlink does not work at all.
+// peers, of the kernel's links, addresses and routes and of the runtime's network
+// configurations, and again after an error. It returns an error only if no pod can
+// be connected: netlink does not work at all, or the runtime cannot be told.
 func (n *Network) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	events, err := n.subscribeNetlink(ctx)
@@ -124,11 +133,15 @@ func (n *Network) Run(ctx context.Context) error {
 	defer events.waitForGoroutines()
 	defer cancel()
 	events.done.Go(func() { n.prober.run(ctx, events.requestReconcile) })
+	n.watchCNIDir(ctx, events)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		changed := n.cfg.Peers.Changed()
-		again := n.reconcileOnce(ctx)
+		again, err := n.reconcileOnce(ctx)
+		if err != nil {
+			return err
+		}
 		if !timer.Stop() {
 			select {
 			case <-timer.C:
@@ -154,22 +167,24 @@ func (n *Network) Run(ctx context.Context) error {
 
 // reconcileOnce reconciles and returns when to do so again without an event; 0:
 // never.
-func (n *Network) reconcileOnce(ctx context.Context) time.Duration {
+func (n *Network) reconcileOnce(ctx context.Context) (time.Duration, error) {
 	verified := n.cfg.ReplicaVerified()
-	if err := n.Reconcile(ctx); err != nil {
+	switch err := n.Reconcile(ctx); {
+	case errors.Is(err, errNoCNIConfig):
+		return 0, err
+	case err != nil:
 		if ctx.Err() == nil {
 			n.log.WarnContext(ctx, "reconciling the pod network failed", "err", err, "retryAfter", retryAfter)
 		}
-		return retryAfter
+		return retryAfter, nil
+	case !verified:
+		return unverifiedPoll, nil
 	}
-	if !verified {
-		return unverifiedPoll
-	}
-	return 0
+	return 0, nil
 }
 
-// Reconcile brings the kernel once to the state that the peers require. It may
-// run beside Run.
+// Reconcile brings the kernel, and the runtime's configuration, once to the state
+// that the peers require. It may run beside Run.
 func (n *Network) Reconcile(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -178,24 +193,19 @@ func (n *Network) Reconcile(ctx context.Context) error {
 		return err
 	}
 	defer k.close()
-	links, err := k.listUnderlay()
+	f, err := n.gatherFactsLocked(k)
 	if err != nil {
 		return err
 	}
-	f := facts{
-		name: n.cfg.Peer, peers: n.cfg.Peers.Peers(), links: links, overlay: n.cfg.Overlay, cluster: n.cfg.ClusterCIDRs,
-		measured: n.prober.listStates(),
-	}
-	if f.tunneled, err = k.listTunneled(); err != nil {
-		return err
-	}
 	p := makePlan(f)
-	if n.cfg.Other {
-		p = plan{self: p.self}
-	}
 	// A list without this peer is not complete yet.
 	mayDelete := n.cfg.ReplicaVerified() && len(p.self.PodCIDRs) > 0
+	cniErr := n.syncCNIConfigLocked(ctx, p.mtu)
+	if n.other != "" {
+		p, mayDelete = plan{}, true // that does not depend on the list
+	}
 	errs := []error{
+		cniErr,
 		k.enableForwarding(p),
 		k.syncLocalLink(slices.Concat(n.cfg.Local, p.listProbeAddresses()), mayDelete),
 		k.syncMasquerade(p.podCIDRs, mayDelete),
@@ -204,48 +214,33 @@ func (n *Network) Reconcile(ctx context.Context) error {
 		k.restorePodRoutes(),
 		k.setConntrackTimeouts(),
 	}
-	index, err := k.syncOverlay(p, underlayMTU(links, p.self), mayDelete)
+	index, err := k.syncOverlay(p, mayDelete)
 	errs = append(errs, err, k.syncRoutes(p, index, mayDelete))
-	n.prober.setPaths(p.paths, links)
+	n.prober.setPaths(p.paths, f.links)
 	n.log.DebugContext(ctx, "pod network reconciled", "routes", len(p.routes), "tunnels", len(p.tunnels), "mayDelete", mayDelete)
 	return errors.Join(errs...)
 }
 
-// MTU returns the MTU for pods' interfaces: that of the interface with the
-// peer's address, less the overhead of VXLAN where that may be used. It is the
-// same for all pods, because a peer behind the overlay may join later.
-func (n *Network) MTU() (int, error) {
-	k, err := openKernel(n.cfg)
-	if err != nil {
-		return 0, err
+// gatherFactsLocked reads what a plan is made from, and reports a new MTU. That of a
+// link that is down stays as it was.
+func (n *Network) gatherFactsLocked(k *kernel) (f facts, err error) {
+	f = facts{
+		name: n.cfg.Peer, peers: n.cfg.Peers.Peers(), own: n.cfg.Addresses, overlay: n.cfg.Overlay, cluster: n.cfg.ClusterCIDRs,
+		measured: n.prober.listStates(),
 	}
-	defer k.close()
-	links, err := k.listUnderlay()
-	if err != nil {
-		return 0, err
+	if f.links, err = k.listUnderlay(); err != nil {
+		return f, err
 	}
-	var own Peer
-	for _, p := range n.cfg.Peers.Peers() {
-		if p.Name == n.cfg.Peer {
-			own = p
-		}
+	if i := slices.IndexFunc(f.peers, func(p Peer) bool { return p.Name == f.name }); i >= 0 && len(f.own) == 0 {
+		f.own = f.peers[i].Addresses
 	}
-	mtu := underlayMTU(links, own)
-	if n.cfg.Overlay == OverlayNever {
-		return mtu, nil
+	if mtu := findLinkMTU(f.links, f.own); mtu != 0 && mtu != n.linkMTU {
+		n.linkMTU = mtu
+		n.cfg.ReportMTU(mtu)
 	}
-	return mtu - vxlanOverhead, nil
-}
-
-func underlayMTU(links []link, own Peer) int {
-	for _, a := range own.Addresses {
-		for _, l := range links {
-			if slices.ContainsFunc(l.prefixes, func(p netip.Prefix) bool { return p.Addr() == a }) {
-				return l.mtu
-			}
-		}
-	}
-	return 1500
+	f.mtu = cmp.Or(n.linkMTU, ethernetMTU)
+	f.tunneled, err = k.listTunneled()
+	return f, err
 }
 
 // Clean removes all that is Skein's from the kernel, with the links of pods.

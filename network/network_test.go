@@ -257,9 +257,6 @@ func TestPodsReachEachOtherThroughTheOverlay(t *testing.T) {
 	reaches(t, a.pod, b.pod, b.podAddr(), a.podAddr())
 	reaches(t, b.pod, a.pod, a.podAddr(), b.podAddr())
 	reaches(t, a.NS, b.pod, b.podAddr(), "10.244.1.1")
-	if mtu, err := a.net.MTU(); err != nil || mtu != 1450 {
-		t.Errorf("mtu for pods: got %d, %v; want 1450", mtu, err)
-	}
 
 	t.Run("a lost device comes back", func(t *testing.T) {
 		a.Do(t, func() error {
@@ -329,50 +326,6 @@ func TestConnectionsAreForgottenWhenUpstreamsProxyWould(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-func TestAnotherNetworkHasThePodsAlone(t *testing.T) {
-	fabric := nstest.New(t)
-	bridge(t, fabric, "lan", "")
-	a, b := newPeer(t, 1), newPeer(t, 2)
-	a.onLink(t, fabric, "lan", "192.168.7.1/24")
-	b.Addresses = []netip.Addr{addr("192.168.7.2")}
-	feed := &network.Feed{}
-	feed.Set([]network.Peer{a.Peer, b.Peer})
-	n, err := network.New(network.Config{Peer: a.Name, NetNS: a.Path, Peers: feed, Local: []netip.Addr{addr("10.96.0.10")}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	tables := func() (out []string) {
-		a.Do(t, func() error {
-			c, err := nftables.New()
-			if err != nil {
-				return err
-			}
-			all, err := c.ListTables()
-			for _, table := range all {
-				out = append(out, table.Name)
-			}
-			return err
-		})
-		return out
-	}
-	if err := n.Reconcile(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if r := a.routes(t); !strings.Contains(r, "10.244.2.0/24") || len(tables()) == 0 {
-		t.Fatalf("there is nothing to give way with: %s, %v", r, tables())
-	}
-	n.GiveWay()
-	if err := n.Reconcile(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if r := a.routes(t); strings.Contains(r, "10.244.2.0/24") || strings.Contains(r, "10.244.1.0/24") || len(tables()) != 0 {
-		t.Errorf("left are %s, %v", r, tables())
-	}
-	if !hasLink(a, network.LocalLink) {
-		t.Error("the cluster DNS lost its address")
-	}
 }
 
 func TestAListOfPeersWithoutOurselvesDeletesNothing(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 
 // syncOverlay keeps the VXLAN device with its forwarding entries and returns its
 // index. Without tunnels there is no device, and the index is 0.
-func (k *kernel) syncOverlay(p plan, mtu int, mayDelete bool) (int, error) {
+func (k *kernel) syncOverlay(p plan, mayDelete bool) (int, error) {
 	have, err := k.nl.LinkByName(VXLANLink)
 	if err != nil && !cni.IsLinkNotFound(err) {
 		return 0, fmt.Errorf("find link %s: %w", VXLANLink, err)
@@ -30,7 +30,7 @@ func (k *kernel) syncOverlay(p plan, mtu int, mayDelete bool) (int, error) {
 		}
 		return 0, nil
 	}
-	want := k.vxlanDevice(p, mtu)
+	want := k.vxlanDevice(p)
 	if exists && !sameVXLAN(have, want) {
 		// These attributes cannot be changed. Its routes are made anew later.
 		if err := k.nl.LinkDel(have); err != nil {
@@ -63,9 +63,9 @@ func (k *kernel) syncOverlay(p plan, mtu int, mayDelete bool) (int, error) {
 	return index, errors.Join(k.syncForwardingTable(index, p.tunnels, mayDelete), k.syncTunnelNeighbours(index, p.tunnels, mayDelete))
 }
 
-func (k *kernel) vxlanDevice(p plan, mtu int) *netlink.Vxlan {
+func (k *kernel) vxlanDevice(p plan) *netlink.Vxlan {
 	la := netlink.NewLinkAttrs()
-	la.Name, la.HardwareAddr, la.MTU = VXLANLink, tunnelMAC(p.self), mtu-vxlanOverhead
+	la.Name, la.HardwareAddr, la.MTU = VXLANLink, tunnelMAC(p.self), p.mtu
 	return &netlink.Vxlan{
 		LinkAttrs: la, VxlanId: k.cfg.VNI, Port: k.cfg.VXLANPort,
 		SrcAddr: p.vtep.AsSlice(), Learning: false,

@@ -47,6 +47,7 @@ type route struct {
 	link    int        // interface index; 0 with overlay, whose device may not exist yet
 	overlay bool
 	src     netip.Addr // preferred source, only with overlay
+	mtu     int        // 0: that of the interface
 	reject  bool       // this peer's own range: addresses without a pod are unreachable
 }
 
@@ -64,6 +65,7 @@ type plan struct {
 	tunnels  []tunnel
 	paths    map[directPath]pathState // what is measured
 	vtep     netip.Addr               // this machine's end of the tunnels
+	mtu      int                      // of pods and of the tunnel, which any pod may come to need
 	self     Peer
 	podCIDRs []netip.Prefix // of the whole cluster: not masqueraded between each other
 }
@@ -72,7 +74,9 @@ type plan struct {
 type facts struct {
 	name    member.Name
 	peers   []Peer
+	own     []netip.Addr // this machine's addresses, while peers lacks it
 	links   []link
+	mtu     int // of this machine's link
 	overlay Overlay
 	cluster []netip.Prefix
 	// measured has the paths that this process has measured. The others stay as an
@@ -84,7 +88,7 @@ type facts struct {
 // makePlan computes the desired state. It is pure. Peers without a pod range or
 // address are left out; if the list lacks this peer, the plan has no routes.
 func makePlan(f facts) plan {
-	p := plan{paths: map[directPath]pathState{}}
+	p := plan{paths: map[directPath]pathState{}, self: Peer{Addresses: f.own}}
 	local := slices.Clone(f.cluster)
 	for _, peer := range f.peers {
 		local = append(local, peer.PodCIDRs...)
@@ -94,14 +98,17 @@ func makePlan(f facts) plan {
 	}
 	p.podCIDRs = mergePrefixes(local)
 	p.vtep = findAddress(p.self, tunnelsUseIPv4(f.peers))
+	p.mtu = p.innerMTU(f.overlay, f.mtu)
 	for _, c := range p.self.PodCIDRs {
 		p.routes = append(p.routes, route{dst: c.Masked(), reject: true})
 	}
 	for _, peer := range f.peers {
 		if peer.Name != f.name && len(peer.Addresses) > 0 {
+			first := len(p.routes)
 			for _, c := range peer.PodCIDRs {
 				p.addRange(c.Masked(), peer, f)
 			}
+			p.limitRoutes(p.routes[first:], peer, f)
 		}
 	}
 	return p

@@ -2,7 +2,6 @@ package network
 
 import (
 	"net/netip"
-	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -18,7 +17,7 @@ const senderTable = "skein-senders"
 // packet passes a rule.
 func (k *kernel) syncSenderFilter(p plan, mayDelete bool) error {
 	var all []netip.Prefix
-	if slices.ContainsFunc(p.podCIDRs, func(c netip.Prefix) bool { return c.Addr().Is6() }) {
+	if hasIPv6(p.podCIDRs) {
 		all = append(all, netip.PrefixFrom(netip.IPv6Unspecified(), 0))
 	}
 	return k.syncPrefixTables(senderTable, all, mayDelete, writeSenderFilter)

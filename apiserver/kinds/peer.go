@@ -67,6 +67,9 @@ func validatePeer(s *meshv1.PeerSpec, path *field.Path) (errs field.ErrorList) {
 			errs = append(errs, field.Invalid(path.Child("podCIDRs").Index(i), c, "must be a CIDR"))
 		}
 	}
+	if s.MTU != 0 && s.MTU < 576 { // RFC 791
+		errs = append(errs, field.Invalid(path.Child("mtu"), s.MTU, "must be at least 576"))
+	}
 	if s.Port < 1 || s.Port > 65535 {
 		errs = append(errs, field.Invalid(path.Child("port"), s.Port, "must be between 1 and 65535"))
 	}

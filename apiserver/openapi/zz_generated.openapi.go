@@ -37058,6 +37058,13 @@ func schema_skein_api_mesh_v1alpha1_PeerSpec(ref common.ReferenceCallback) commo
 							},
 						},
 					},
+					"mtu": {
+						SchemaProps: spec.SchemaProps{
+							Description: "MTU is that of the machine's link: no peer sends its pods larger packets. 0: not known.",
+							Type:        []string{"integer"},
+							Format:      "int32",
+						},
+					},
 					"leaving": {
 						SchemaProps: spec.SchemaProps{
 							Description: "Leaving is set by the peer's goodbye: the store leader then removes it from raft.",

@@ -55,6 +55,13 @@ type Hello struct {
 	Version string `json:"version"`
 	// Authorities is a hash of the certificates of the authorities that it knows.
 	Authorities string `json:"authorities"`
+	Uplink      Uplink `json:"uplink,omitzero"`
+}
+
+// Uplink has what the pod networks of other machines must know of one, as in its Peer.
+// Fields that are not set say nothing.
+type Uplink struct {
+	MTU int32 `json:"mtu,omitempty"`
 }
 
 // Report has what has changed among the machines of the mesh since the last report of this
@@ -82,6 +89,7 @@ type Peer struct {
 	State       member.State    `json:"state"`
 	PodCIDRs    []netip.Prefix  `json:"podCIDRs,omitempty"` // none: it runs no pods
 	Worker      bool            `json:"worker,omitempty"`   // it serves no API
+	Uplink      Uplink          `json:"uplink,omitzero"`
 }
 
 // maxMessage bounds what one end reads before a message ends: a report has some 300 bytes

@@ -22,6 +22,7 @@ import (
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
 	current "github.com/containernetworking/cni/pkg/types/100"
+	"github.com/vishvananda/netlink"
 )
 
 // Type is the plugin's name in a network configuration and therefore the name
@@ -168,6 +169,20 @@ func GC(args *skel.CmdArgs) error {
 		return err == nil
 	})
 	return errors.Join(append(errs, err)...)
+}
+
+// ReleaseUnlinked frees the addresses in dataDir of containers that have no interface in
+// the caller's network namespace. No Add may run meanwhile.
+func ReleaseUnlinked(dataDir string) error {
+	s, err := OpenStore(dataDir)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	return s.Release(func(o Owner) bool {
+		_, err := netlink.LinkByName(hostName(o))
+		return IsLinkNotFound(err)
+	})
 }
 
 // Status fails while Add would fail for every pod: without ranges.

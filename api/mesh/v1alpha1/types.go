@@ -53,6 +53,8 @@ type PeerSpec struct {
 	Zone string `json:"zone,omitempty"`
 	// PodCIDRs are the ranges the peer gives pods addresses from, one per IP family.
 	PodCIDRs []string `json:"podCIDRs,omitempty"`
+	// MTU is that of the machine's link: no peer sends its pods larger packets. 0: not known.
+	MTU int32 `json:"mtu,omitempty"`
 	// Leaving is set by the peer's goodbye: the store leader then removes it from raft.
 	Leaving bool `json:"leaving,omitempty"`
 	// APIOnly says that the peer runs no pods and registers no Node.
