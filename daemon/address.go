@@ -272,7 +272,7 @@ func machineAddresses() ([]netip.Addr, error) {
 	}
 	var out []netip.Addr
 	for _, l := range links {
-		if l.Name == network.LocalLink || l.Name == network.VXLANLink {
+		if l.Name == network.LocalLink || l.Name == network.VXLANLink || l.Name == network.WireGuardLink {
 			continue
 		}
 		all, err := l.Addrs()

@@ -189,7 +189,7 @@ func needsTunnel(overlay string, at netip.Addr) bool {
 	switch network.Overlay(overlay) {
 	case network.OverlayAlways:
 		return true
-	case network.OverlayNever:
+	case network.OverlayNever, network.OverlayWireGuard: // with WireGuard it is enough that the joiner reaches the others
 		return false
 	case network.OverlayAuto:
 	}

@@ -132,7 +132,7 @@ func (c *Config) addClusterFlags(fs *pflag.FlagSet) {
 	fs.Var(textSlice[netip.Prefix]{&c.ServiceCIDRs, netip.ParsePrefix, "cidr"}, "service-cidr", "ranges services get their addresses from (first peer only)")
 	fs.StringVar(&c.NodePorts, "service-node-port-range", c.NodePorts, "ports that services of type NodePort get (first peer only)")
 	fs.StringVar(&c.ClusterDomain, "cluster-domain", c.ClusterDomain, "domain of the cluster DNS (first peer only)")
-	fs.StringVar(&c.Overlay, "overlay", c.Overlay, "VXLAN between peers: auto where pods are not reached directly, always, or never where the network routes their addresses (first peer only)")
+	fs.StringVar(&c.Overlay, "overlay", c.Overlay, "tunnel between the pods of two peers: VXLAN where they are not reached directly (auto), always or never; wireguard encrypts all (first peer only)")
 	fs.StringVar(&c.VIP, "vip", c.VIP, "free address of the machines' network at which one peer at a time serves the API; later: skein setting change vip (first peer only)")
 	fs.DurationVar(&c.FencingTime, "fencing-time", c.FencingTime, "how long a StatefulSet's pod runs on without contact to the mesh, before it is ended and runs elsewhere; 0: until somebody says that its machine is off (first peer only)")
 }

@@ -38,6 +38,8 @@ const (
 	kubeletDir = "kubelet"     // package kubelet
 	networkDir = "network"     // package network
 	volumesDir = "volumes"     // package localdisk
+	// wireGuardKeyFile is not among the keys, which are replaced as a whole when the peer changes its class.
+	wireGuardKeyFile = "wireguard.key"
 	// GuardLog is what the guard says.
 	GuardLog = "guard.log"
 	// LogFile is the daemon's log.

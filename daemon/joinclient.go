@@ -226,7 +226,8 @@ func (j *joiner) findUnreached(ctx context.Context, peers []identity.PeerAddress
 	return out
 }
 
-// judgeSettings refuses what the configuration file says otherwise than the mesh.
+// judgeSettings refuses what the configuration file says otherwise than the mesh, and a mesh
+// whose tunnel this kernel lacks.
 func (j *joiner) judgeSettings(mesh map[string]string) error {
 	s, err := decodeSettings(mesh)
 	if err != nil {
@@ -239,7 +240,10 @@ func (j *joiner) judgeSettings(mesh map[string]string) error {
 			return hint.Add(fmt.Errorf("%s %s: the mesh has %s", name, ours[name], theirs[name]), "leave it out of the configuration file: the new peer is told")
 		}
 	}
-	return nil
+	if j.APIOnly() {
+		return nil
+	}
+	return checkTunnel(s.Overlay)
 }
 
 // parseJoinAddress reads where a peer is, as people write it: a host, one with

@@ -454,6 +454,9 @@ func (s *joinServer) writePeer(ctx context.Context, p *v1alpha1.Peer, known []v1
 		return refuseName(p.Name)
 	}
 	p.UID, p.ResourceVersion = old.UID, old.ResourceVersion
+	if old.Spec.Fingerprint == p.Spec.Fingerprint { // the same machine, whose pods go on speaking
+		p.Spec.MTU, p.Spec.WireGuardKey = old.Spec.MTU, old.Spec.WireGuardKey
+	}
 	if err := noteSpecBefore(p, old); err != nil {
 		return err
 	}

@@ -18,6 +18,14 @@ func checkKernel(proxy network.ProxyMode) error {
 	return errors.Join(checkOverlay(), network.Check(proxy), checkCgroups())
 }
 
+// checkTunnel fails if the kernel lacks the tunnel of a mesh with that --overlay.
+func checkTunnel(overlay string) error {
+	if network.Overlay(overlay) != network.OverlayWireGuard {
+		return nil // every peer has VXLAN
+	}
+	return network.CheckWireGuard()
+}
+
 // checkOverlay asks for the file system, which loads its module if it can.
 func checkOverlay() error {
 	fd, err := unix.Fsopen("overlay", unix.FSOPEN_CLOEXEC)

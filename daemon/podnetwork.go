@@ -3,6 +3,7 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"sync"
@@ -22,9 +23,15 @@ import (
 func (n *node) makeNetwork() (err error) {
 	c := network.Config{
 		Peer: n.record.Name, Peers: n.feed, Addresses: n.Addresses, ClusterCIDRs: n.ClusterCIDRs, Local: n.record.Settings.dnsAddresses(),
-		Overlay: network.Overlay(n.Overlay), ReportMTU: n.uplink.setMTU,
+		Overlay: network.Overlay(n.Overlay), ReportMTU: func(mtu int) { n.uplink.change(func(u *presence.Uplink) { u.MTU = int32(mtu) }) },
 		CNI:             &network.CNIConfig{Dir: n.engine.CNIConfDir(), Ranges: n.record.PodCIDRs, DataDir: filepath.Join(n.DataDir, networkDir)},
 		ReplicaVerified: n.replicaVerified, Log: n.log.With("component", "network"), Datapath: n.datapath,
+	}
+	if c.Overlay == network.OverlayWireGuard {
+		if c.WireGuardKey, err = network.EnsureWireGuardKey(filepath.Join(n.DataDir, wireGuardKeyFile)); err != nil {
+			return &configError{err}
+		}
+		n.uplink.change(func(u *presence.Uplink) { u.WireGuardKey = c.WireGuardKey.String() })
 	}
 	n.network, err = network.New(c)
 	return err
@@ -38,10 +45,10 @@ type ownUplink struct {
 	changed chan struct{} // closed at the next change; nil: nobody waits
 }
 
-func (u *ownUplink) setMTU(mtu int) {
+func (u *ownUplink) change(apply func(*presence.Uplink)) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.now.MTU = int32(mtu)
+	apply(&u.now)
 	if u.changed != nil {
 		close(u.changed)
 		u.changed = nil
@@ -71,7 +78,9 @@ func (w *worker) sayUplink(ctx context.Context) error {
 }
 
 // uplinkOf returns the uplink that is on record.
-func uplinkOf(p *v1alpha1.Peer) presence.Uplink { return presence.Uplink{MTU: p.Spec.MTU} }
+func uplinkOf(p *v1alpha1.Peer) presence.Uplink {
+	return presence.Uplink{MTU: p.Spec.MTU, WireGuardKey: p.Spec.WireGuardKey}
+}
 
 // recordUplink writes what is known of a machine's uplink into its Peer, unless that says
 // so already. A Peer that has gone, or is another machine's by now, is left alone.
@@ -87,15 +96,40 @@ func recordUplink(ctx context.Context, peers peerClient, name member.Name, id me
 		return fmt.Errorf("read peer %s: %w", name, err)
 	}
 	before := uplinkOf(p)
-	p.Spec.MTU = cmp.Or(u.MTU, before.MTU)
+	p.Spec.MTU, p.Spec.WireGuardKey = cmp.Or(u.MTU, before.MTU), cmp.Or(u.WireGuardKey, before.WireGuardKey)
 	if uplinkOf(p) == before {
 		return nil
+	}
+	if p.Spec.WireGuardKey != before.WireGuardKey {
+		if err := checkKeyUnused(ctx, peers, p); err != nil {
+			return err
+		}
 	}
 	if _, err := peers.Update(ctx, p, metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("record uplink of %s: %w", name, err)
 	}
 	return nil
 }
+
+// errKeyTaken refuses the WireGuard key of another machine. WireGuard knows peers by their keys
+// alone: a worker that named another's would have that one's packets sent to itself.
+var errKeyTaken = errors.New("another peer has this WireGuard key")
+
+func checkKeyUnused(ctx context.Context, peers peerClient, own *v1alpha1.Peer) error {
+	all, err := peers.List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("list peers: %w", err)
+	}
+	for _, p := range all.Items {
+		if p.Name != own.Name && p.Spec.WireGuardKey == own.Spec.WireGuardKey {
+			return fmt.Errorf("%w: %s", errKeyTaken, p.Name)
+		}
+	}
+	return nil
+}
+
+// isUplinkRefused reports whether [recordUplink] would fail with err again.
+func isUplinkRefused(err error) bool { return apierrors.IsInvalid(err) || errors.Is(err, errKeyTaken) }
 
 // keepUplink records each uplink that the worker tells of, until ctx ends. All full peers
 // do; one is the first.
@@ -111,7 +145,7 @@ func (s *workerServer) keepUplink(ctx context.Context, worker *v1alpha1.Peer, to
 		}
 		again = nil
 		switch err := recordUplink(ctx, s.peers, member.Name(worker.Name), member.ServerID(worker.Spec.ServerID), u); {
-		case apierrors.IsInvalid(err):
+		case isUplinkRefused(err):
 			s.log.WarnContext(ctx, "what a worker says of its uplink is refused", "worker", worker.Name, "err", err)
 		case err != nil:
 			again = time.After(time.Second)

@@ -65,7 +65,7 @@ func lookAtMachine(ctx context.Context, c Config) (*heldPorts, machineFacts) {
 	_, err := loadRecord(c.DataDir)
 	m.hasPeer = err == nil
 	if !c.APIOnly() {
-		m.kernel = checkKernel(c.ProxyMode)
+		m.kernel = errors.Join(checkKernel(c.ProxyMode), checkTunnel(c.Overlay))
 	}
 	for _, a := range c.Addresses {
 		l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", netip.AddrPortFrom(a, 0).String())
@@ -122,7 +122,7 @@ func holdPorts(ctx context.Context, c Config) (*heldPorts, []takenPort) {
 		}
 		by := findHolder(proto, port)
 		if flag == "" && by.pid == 0 {
-			return // the kernel's own, which it shares: a VXLAN device that was left
+			return // the kernel's own, which it shares: a tunnel's device that was left
 		}
 		taken = append(taken, takenPort{fmt.Sprintf("%d/%s", port, proto), flag, by})
 	}

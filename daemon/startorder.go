@@ -104,7 +104,12 @@ func (p *peer) recordSelf(ctx context.Context) error {
 	})
 	p.uplink.follow(ctx, func(u presence.Uplink) {
 		p.retryUntilDone(ctx, "record own uplink", func(ctx context.Context) error {
-			return recordUplink(ctx, p.peers, p.record.Name, p.record.ServerID, u)
+			err := recordUplink(ctx, p.peers, p.record.Name, p.record.ServerID, u)
+			if isUplinkRefused(err) {
+				p.log.ErrorContext(ctx, "other peers do not learn how to reach this one's pods", "err", err)
+				return nil
+			}
+			return err
 		})
 	})
 	return nil

@@ -78,6 +78,8 @@ func (n *Network) syncCNIConfigLocked(ctx context.Context, mtu int) error {
 	}
 	switch {
 	case other == n.other:
+	case other != "" && n.cfg.Overlay == OverlayWireGuard:
+		n.log.WarnContext(ctx, "another network connects the pods, and skein no longer encrypts what they say", "file", other)
 	case other != "":
 		n.log.InfoContext(ctx, "another network connects the pods; delete those that run, so that it has them too", "file", other)
 	default:

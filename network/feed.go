@@ -17,6 +17,8 @@ type Peer struct {
 	PodCIDRs []netip.Prefix
 	// MTU is that of the machine's link, as its Config.ReportMTU was told; 0: not known.
 	MTU int
+	// WireGuardKey is the machine's public key in base64; "": it has none yet.
+	WireGuardKey string
 }
 
 // Source lists the peers, this one included. Both methods are safe for
@@ -52,7 +54,8 @@ func (f *Feed) Set(peers []Peer) {
 }
 
 func samePeer(a, b Peer) bool {
-	return a.Name == b.Name && a.MTU == b.MTU && slices.Equal(a.Addresses, b.Addresses) && slices.Equal(a.PodCIDRs, b.PodCIDRs)
+	return a.Name == b.Name && a.MTU == b.MTU && a.WireGuardKey == b.WireGuardKey &&
+		slices.Equal(a.Addresses, b.Addresses) && slices.Equal(a.PodCIDRs, b.PodCIDRs)
 }
 
 // Peers implements [Source].

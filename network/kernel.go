@@ -58,7 +58,7 @@ func (k *kernel) close() {
 
 // isOwnLink reports whether an interface is one of Skein's, and so no underlay.
 func isOwnLink(name string) bool {
-	return name == VXLANLink || name == LocalLink || strings.HasPrefix(name, cni.LinkPrefix)
+	return name == VXLANLink || name == WireGuardLink || name == LocalLink || strings.HasPrefix(name, cni.LinkPrefix)
 }
 
 // listUnderlay returns the interfaces that lead to other machines: those that

@@ -137,6 +137,11 @@ func (k *kernel) writeMasquerade(c *nftables.Conn, t *nftables.Table, local []ne
 		c.AddRule(&nftables.Rule{Table: t, Chain: redirected, Exprs: append(matchPrefix(p, true),
 			&expr.Verdict{Kind: expr.VerdictReturn})})
 	}
+	c.AddRule(&nftables.Rule{Table: t, Chain: post, Exprs: []expr.Any{ // the far end takes only senders of our pod ranges
+		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
+		&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte(WireGuardLink + "\x00")},
+		&expr.Verdict{Kind: expr.VerdictJump, Chain: redirected.Name},
+	}})
 	multicast := netip.MustParsePrefix("224.0.0.0/4")
 	if t.Family == nftables.TableFamilyIPv6 {
 		multicast = netip.MustParsePrefix("ff00::/8")
@@ -172,7 +177,7 @@ func matchPrefix(p netip.Prefix, source bool) []expr.Any {
 
 // rulesVersion is raised when the rules for the same prefixes change, so that an
 // upgrade replaces the tables.
-const rulesVersion = "3"
+const rulesVersion = "4"
 
 // tableFingerprint returns the name of the chain that marks a table for these
 // prefixes and this mode of the proxy.
@@ -198,7 +203,7 @@ func (k *kernel) dropTables() error {
 		return fmt.Errorf("list nftables tables: %w", err)
 	}
 	for _, t := range tables {
-		if slices.Contains([]string{masqueradeTable, overlayTable, senderTable}, t.Name) {
+		if slices.Contains([]string{masqueradeTable, overlayTable, senderTable, plaintextTable}, t.Name) {
 			c.DelTable(t)
 		}
 	}

@@ -14,6 +14,8 @@ const (
 	// What a tunnel adds to a pod's packet.
 	vxlanOverIPv4 = 20 + 8 + 8 + 14 // IP, UDP, VXLAN, Ethernet
 	vxlanOverIPv6 = vxlanOverIPv4 + 20
+	// wireGuardOverhead is that over IPv6: an endpoint may roam to either family.
+	wireGuardOverhead = 40 + 8 + 32
 )
 
 // findLinkMTU returns the least MTU of the interfaces with one of the addresses; 0 if
@@ -33,6 +35,8 @@ func findLinkMTU(links []link, addresses []netip.Addr) int {
 func (p *plan) innerMTU(overlay Overlay, linkMTU int) int {
 	switch {
 	case overlay == OverlayNever:
+	case overlay == OverlayWireGuard:
+		linkMTU -= wireGuardOverhead
 	case p.vtep.Is4():
 		linkMTU -= vxlanOverIPv4
 	default:

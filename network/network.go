@@ -1,6 +1,7 @@
 // Package network is the kernel adapter of the pod network: routes between
-// the peers' pod ranges, VXLAN where packets do not pass directly, masquerading of what
-// leaves the cluster, and the addresses that a peer serves itself.
+// the peers' pod ranges, VXLAN where packets do not pass directly or WireGuard
+// everywhere, masquerading of what leaves the cluster, and the addresses that a
+// peer serves itself.
 //
 // Its invariant: it changes only its own objects in the kernel, which have its
 // route protocol number, interface names and nftables tables, and deletes none
@@ -27,12 +28,17 @@ import (
 const (
 	// VXLANLink is the interface of the overlay.
 	VXLANLink = "skein-vx"
+	// WireGuardLink is that of OverlayWireGuard.
+	WireGuardLink = "skein-wg"
 	// LocalLink is the interface that carries Config.Local, and the addresses of probes.
 	LocalLink = "skein-dns"
 	// RouteProtocol marks the routes to other peers' pod ranges.
 	RouteProtocol = 83
 	// VXLANPort is the overlay's UDP port, unless configured.
 	VXLANPort = 8472
+	// WireGuardPort is the same: a mesh has one of the two tunnels, so firewalls, the
+	// checks before a start and the ports that Services cannot have know one port.
+	WireGuardPort = VXLANPort
 
 	defaultVNI     = 83
 	debounce       = 50 * time.Millisecond
@@ -55,8 +61,10 @@ type Config struct {
 	// Local are addresses that this peer serves itself, such as the cluster's
 	// DNS. A dummy interface has them.
 	Local []netip.Addr
-	// Overlay says when to use VXLAN; default: where pods are not reached directly.
+	// Overlay says when to use a tunnel; default: where pods are not reached directly.
 	Overlay Overlay
+	// WireGuardKey is required with OverlayWireGuard.
+	WireGuardKey WireGuardKey
 	// Recheck is how often OverlayAuto measures again, at the cost of two echo
 	// requests for each peer on the same link; default: once a minute.
 	Recheck time.Duration
@@ -88,15 +96,22 @@ type Network struct {
 	log    *slog.Logger
 	prober *prober
 
-	mu      sync.Mutex // held while the kernel is reconciled; guards the fields below
-	linkMTU int        // as last seen; 0: never
-	other   string     // the configuration of the network that has the pods; "": none
+	mu        sync.Mutex // held while the kernel is reconciled; guards the fields below
+	wireGuard wireGuard
+	linkMTU   int    // as last seen; 0: never
+	other     string // the configuration of the network that has the pods; "": none
 }
 
 // New checks the configuration; it touches nothing.
 func New(c Config) (*Network, error) {
 	if c.Peer == "" || c.Peers == nil {
 		return nil, errors.New("network: Peer and Peers are needed")
+	}
+	if c.Overlay == OverlayWireGuard && c.WireGuardKey == (WireGuardKey{}) {
+		return nil, errors.New("network: WireGuard needs a key")
+	}
+	if c.Overlay == OverlayWireGuard && c.Datapath.NoNftables {
+		return nil, errors.New("network: WireGuard needs nftables, which keep plain text away from pods")
 	}
 	if c.VXLANPort == 0 {
 		c.VXLANPort = VXLANPort
@@ -206,6 +221,7 @@ func (n *Network) Reconcile(ctx context.Context) error {
 	}
 	errs := []error{
 		cniErr,
+		k.syncPlaintextFilter(p, mayDelete),
 		k.enableForwarding(p),
 		k.syncLocalLink(slices.Concat(n.cfg.Local, p.listProbeAddresses()), mayDelete),
 		k.syncMasquerade(p.podCIDRs, mayDelete),
@@ -214,8 +230,9 @@ func (n *Network) Reconcile(ctx context.Context) error {
 		k.restorePodRoutes(),
 		k.setConntrackTimeouts(),
 	}
-	index, err := k.syncOverlay(p, mayDelete)
-	errs = append(errs, err, k.syncRoutes(p, index, mayDelete))
+	vxlan, vxlanErr := k.syncOverlay(p, mayDelete)
+	wireGuard, wireGuardErr := n.wireGuard.syncDevice(k, p, mayDelete)
+	errs = append(errs, vxlanErr, wireGuardErr, k.syncRoutes(p, cmp.Or(vxlan, wireGuard), mayDelete))
 	n.prober.setPaths(p.paths, f.links)
 	n.log.DebugContext(ctx, "pod network reconciled", "routes", len(p.routes), "tunnels", len(p.tunnels), "mayDelete", mayDelete)
 	return errors.Join(errs...)

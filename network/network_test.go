@@ -31,6 +31,7 @@ type peer struct {
 	network.Peer
 	pod  *nstest.NS
 	net  *network.Network
+	key  network.WireGuardKey
 	stop func() // what start has started
 }
 

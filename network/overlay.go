@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -17,19 +16,17 @@ import (
 // syncOverlay keeps the VXLAN device with its forwarding entries and returns its
 // index. Without tunnels there is no device, and the index is 0.
 func (k *kernel) syncOverlay(p plan, mayDelete bool) (int, error) {
+	if len(p.tunnels) == 0 {
+		if !mayDelete {
+			return 0, nil
+		}
+		return 0, k.removeLink(VXLANLink)
+	}
 	have, err := k.nl.LinkByName(VXLANLink)
 	if err != nil && !cni.IsLinkNotFound(err) {
 		return 0, fmt.Errorf("find link %s: %w", VXLANLink, err)
 	}
 	exists := err == nil
-	if len(p.tunnels) == 0 {
-		if exists && mayDelete {
-			if err := k.nl.LinkDel(have); err != nil && !errors.Is(err, unix.ENODEV) {
-				return 0, fmt.Errorf("delete link %s: %w", VXLANLink, err)
-			}
-		}
-		return 0, nil
-	}
 	want := k.vxlanDevice(p)
 	if exists && !sameVXLAN(have, want) {
 		// These attributes cannot be changed. Its routes are made anew later.
@@ -46,13 +43,7 @@ func (k *kernel) syncOverlay(p plan, mayDelete bool) (int, error) {
 			return 0, fmt.Errorf("find link %s: %w", VXLANLink, err)
 		}
 	}
-	var addresses []netip.Addr
-	for _, is4 := range []bool{true, false} {
-		if g := tunnelAddress(p.self, is4); g.IsValid() {
-			addresses = append(addresses, g)
-		}
-	}
-	if err := k.syncAddresses(have, addresses, unix.RT_SCOPE_UNIVERSE, mayDelete); err != nil {
+	if err := k.syncAddresses(have, p.listTunnelAddresses(), unix.RT_SCOPE_UNIVERSE, mayDelete); err != nil {
 		return 0, err
 	}
 	// Loosely (RFC 3704): the other peer may send through the tunnel while this one does not.

@@ -10,7 +10,7 @@ import (
 	"skein.dev/skein/api/member"
 )
 
-// Overlay is when packets between peers are sent through VXLAN.
+// Overlay is when packets between peers are sent through a tunnel.
 type Overlay string
 
 // The modes of the overlay.
@@ -18,6 +18,9 @@ const (
 	OverlayAuto   Overlay = "auto"   // where pods are not reached directly; the default
 	OverlayAlways Overlay = "always" // everywhere
 	OverlayNever  Overlay = "never"  // nowhere: the network itself routes pod ranges
+	// OverlayWireGuard encrypts all that pods of different peers say to each other. The
+	// other modes use VXLAN.
+	OverlayWireGuard Overlay = "wireguard"
 )
 
 // ParseOverlay parses the name of a mode.
@@ -25,10 +28,10 @@ func ParseOverlay(s string) (Overlay, error) {
 	switch o := Overlay(s); o {
 	case "", OverlayAuto:
 		return OverlayAuto, nil
-	case OverlayAlways, OverlayNever:
+	case OverlayAlways, OverlayNever, OverlayWireGuard:
 		return o, nil
 	}
-	return "", fmt.Errorf("overlay %q: want %s, %s or %s", s, OverlayAuto, OverlayAlways, OverlayNever)
+	return "", fmt.Errorf("overlay %q: want %s, %s, %s or %s", s, OverlayAuto, OverlayAlways, OverlayNever, OverlayWireGuard)
 }
 
 // link is an interface of the machine with its subnets.
@@ -40,7 +43,7 @@ type link struct {
 }
 
 // route leads to a peer's pod range, through a gateway on a shared link or
-// through the VXLAN device.
+// through the device of the tunnel.
 type route struct {
 	dst     netip.Prefix
 	via     netip.Addr // none: dst is on the link itself
@@ -48,7 +51,7 @@ type route struct {
 	overlay bool
 	src     netip.Addr // preferred source, only with overlay
 	mtu     int        // 0: that of the interface
-	reject  bool       // this peer's own range: addresses without a pod are unreachable
+	reject  bool       // addresses without a more specific route are unreachable
 }
 
 // tunnel is a peer behind the VXLAN device: packets to address go to mac, and
@@ -68,6 +71,9 @@ type plan struct {
 	mtu      int                      // of pods and of the tunnel, which any pod may come to need
 	self     Peer
 	podCIDRs []netip.Prefix // of the whole cluster: not masqueraded between each other
+
+	encrypted      bool // the tunnel is WireGuard
+	wireGuardPeers []wireGuardPeer
 }
 
 // facts are what a plan is made from.
@@ -88,7 +94,7 @@ type facts struct {
 // makePlan computes the desired state. It is pure. Peers without a pod range or
 // address are left out; if the list lacks this peer, the plan has no routes.
 func makePlan(f facts) plan {
-	p := plan{paths: map[directPath]pathState{}, self: Peer{Addresses: f.own}}
+	p := plan{paths: map[directPath]pathState{}, self: Peer{Addresses: f.own}, encrypted: f.overlay == OverlayWireGuard}
 	local := slices.Clone(f.cluster)
 	for _, peer := range f.peers {
 		local = append(local, peer.PodCIDRs...)
@@ -99,19 +105,32 @@ func makePlan(f facts) plan {
 	p.podCIDRs = mergePrefixes(local)
 	p.vtep = findAddress(p.self, tunnelsUseIPv4(f.peers))
 	p.mtu = p.innerMTU(f.overlay, f.mtu)
-	for _, c := range p.self.PodCIDRs {
+	rejected := p.self.PodCIDRs
+	if p.encrypted { // no packet takes the default route while its way is missing
+		rejected = slices.Concat(rejected, f.cluster)
+	}
+	for _, c := range rejected {
 		p.routes = append(p.routes, route{dst: c.Masked(), reject: true})
 	}
 	for _, peer := range f.peers {
 		if peer.Name != f.name && len(peer.Addresses) > 0 {
-			first := len(p.routes)
-			for _, c := range peer.PodCIDRs {
-				p.addRange(c.Masked(), peer, f)
-			}
-			p.limitRoutes(p.routes[first:], peer, f)
+			p.addPeer(peer, f)
 		}
 	}
 	return p
+}
+
+// addPeer adds the ways to the pods of another peer.
+func (p *plan) addPeer(peer Peer, f facts) {
+	first := len(p.routes)
+	if p.encrypted {
+		p.addWireGuardPeer(peer)
+	} else {
+		for _, c := range peer.PodCIDRs {
+			p.addRange(c.Masked(), peer, f)
+		}
+	}
+	p.limitRoutes(p.routes[first:], peer, f)
 }
 
 // addRange adds the way to one pod range of another peer.
@@ -164,6 +183,11 @@ func (p *plan) addTunnel(peer Peer, c netip.Prefix) route {
 		p.routes = append(p.routes, route{dst: hostPrefix(far), overlay: true, src: near})
 	}
 	return route{dst: c, via: far, overlay: true, src: near}
+}
+
+// listTunnelAddresses returns the addresses of this peer's tunnel device.
+func (p *plan) listTunnelAddresses() []netip.Addr {
+	return slices.DeleteFunc([]netip.Addr{tunnelAddress(p.self, true), tunnelAddress(p.self, false)}, func(a netip.Addr) bool { return !a.IsValid() })
 }
 
 // listProbeAddresses returns the addresses at which this peer answers direct probes.

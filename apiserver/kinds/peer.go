@@ -2,6 +2,7 @@ package kinds
 
 import (
 	"cmp"
+	"encoding/base64"
 	"encoding/hex"
 	"net/netip"
 	"slices"
@@ -69,6 +70,10 @@ func validatePeer(s *meshv1.PeerSpec, path *field.Path) (errs field.ErrorList) {
 	}
 	if s.MTU != 0 && s.MTU < 576 { // RFC 791
 		errs = append(errs, field.Invalid(path.Child("mtu"), s.MTU, "must be at least 576"))
+	}
+	// In one spelling only, so that equal keys are equal strings.
+	if raw, _ := base64.StdEncoding.DecodeString(s.WireGuardKey); s.WireGuardKey != "" && (len(raw) != 32 || base64.StdEncoding.EncodeToString(raw) != s.WireGuardKey) {
+		errs = append(errs, field.Invalid(path.Child("wireGuardKey"), s.WireGuardKey, "must be a public key of 32 bytes in base64"))
 	}
 	if s.Port < 1 || s.Port > 65535 {
 		errs = append(errs, field.Invalid(path.Child("port"), s.Port, "must be between 1 and 65535"))

@@ -37065,6 +37065,13 @@ func schema_skein_api_mesh_v1alpha1_PeerSpec(ref common.ReferenceCallback) commo
 							Format:      "int32",
 						},
 					},
+					"wireGuardKey": {
+						SchemaProps: spec.SchemaProps{
+							Description: "WireGuardKey is the machine's public key in base64, in a mesh whose pods speak through WireGuard.",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
 					"leaving": {
 						SchemaProps: spec.SchemaProps{
 							Description: "Leaving is set by the peer's goodbye: the store leader then removes it from raft.",

@@ -61,7 +61,8 @@ type Hello struct {
 // Uplink has what the pod networks of other machines must know of one, as in its Peer.
 // Fields that are not set say nothing.
 type Uplink struct {
-	MTU int32 `json:"mtu,omitempty"`
+	MTU          int32  `json:"mtu,omitempty"`
+	WireGuardKey string `json:"wireGuardKey,omitempty"`
 }
 
 // Report has what has changed among the machines of the mesh since the last report of this

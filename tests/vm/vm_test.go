@@ -181,6 +181,8 @@ func TestVMAKernelWithoutWhatAPeerNeedsIsRefused(t *testing.T) {
 	g.Steps = []vm.Step{
 		{Name: "up", Script: "ip link set lo up; if skein up --detach --name guest --address 127.0.0.1 --proxy-mode ipvs 2>said; then false; fi; cat said; " +
 			"for m in overlay nf_tables ip_vs_rr veth vxlan; do grep -q \"modprobe $m\" said; done; [ $(grep -c ^skein: said) = 1 ]; [ ! -e /var/lib/skein ]"},
+		{Name: "up with WireGuard", Script: "if skein up --detach --name guest --address 127.0.0.1 --overlay wireguard 2>said; then false; fi; " +
+			"grep 'modprobe wireguard' said; [ ! -e /var/lib/skein ]"},
 	}
 	boot(t, g)
 }

@@ -55,6 +55,8 @@ type PeerSpec struct {
 	PodCIDRs []string `json:"podCIDRs,omitempty"`
 	// MTU is that of the machine's link: no peer sends its pods larger packets. 0: not known.
 	MTU int32 `json:"mtu,omitempty"`
+	// WireGuardKey is the machine's public key in base64, in a mesh whose pods speak through WireGuard.
+	WireGuardKey string `json:"wireGuardKey,omitempty"`
 	// Leaving is set by the peer's goodbye: the store leader then removes it from raft.
 	Leaving bool `json:"leaving,omitempty"`
 	// APIOnly says that the peer runs no pods and registers no Node.

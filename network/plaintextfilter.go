@@ -1,0 +1,59 @@
+package network
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+
+	"skein.dev/skein/network/cni"
+)
+
+// plaintextTable is the name of the tables that keep pods' packets off the machine's
+// links in a mesh with WireGuard.
+const plaintextTable = "skein-plaintext"
+
+// syncPlaintextFilter keeps the tables where the plan has WireGuard. Without them a
+// machine that was removed would need no key to reach pods, also in a pod's name.
+func (k *kernel) syncPlaintextFilter(p plan, mayDelete bool) error {
+	if !p.encrypted {
+		p.podCIDRs = nil
+	}
+	return k.syncPrefixTables(plaintextTable, p.podCIDRs, mayDelete, writePlaintextFilter)
+}
+
+// writePlaintextFilter drops packets that come in from or for a pod's address, or would go
+// out for one, by any interface but WireGuard's, a pod's or the loopback. It sees them
+// before addresses are translated on the way in: Services and masquerading work as ever.
+func writePlaintextFilter(c *nftables.Conn, t *nftables.Table, pods []netip.Prefix, fingerprint string) error {
+	t = c.AddTable(t)
+	c.AddChain(&nftables.Chain{Name: fingerprint, Table: t})
+	accept := nftables.ChainPolicyAccept
+	for _, r := range []struct {
+		name    string
+		hook    *nftables.ChainHook
+		link    expr.MetaKey
+		sources []bool // which addresses count, as matchPrefix takes it
+	}{
+		{"prerouting", nftables.ChainHookPrerouting, expr.MetaKeyIIFNAME, []bool{true, false}},
+		{"postrouting", nftables.ChainHookPostrouting, expr.MetaKeyOIFNAME, []bool{false}},
+	} {
+		ch := c.AddChain(&nftables.Chain{
+			Name: r.name, Table: t, Type: nftables.ChainTypeFilter, Policy: &accept, Hooknum: r.hook, Priority: nftables.ChainPriorityRaw,
+		})
+		dropElsewhere := []expr.Any{
+			&expr.Meta{Key: r.link, Register: 1},
+			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte(cni.LinkPrefix)},
+			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte(WireGuardLink + "\x00")},
+			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte("lo\x00")},
+			&expr.Verdict{Kind: expr.VerdictDrop},
+		}
+		for _, p := range pods {
+			for _, source := range r.sources {
+				c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: slices.Concat(matchPrefix(p, source), dropElsewhere)})
+			}
+		}
+	}
+	return nil
+}
