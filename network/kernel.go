@@ -110,15 +110,30 @@ func ipNet(p netip.Prefix) *net.IPNet {
 }
 
 // enableForwarding sets the sysctls of the address families that pods have.
-func (k *kernel) enableForwarding(p plan) error {
+func (k *kernel) enableForwarding(p plan, links []link) error {
 	var errs []error
 	if slices.ContainsFunc(p.podCIDRs, func(c netip.Prefix) bool { return c.Addr().Is4() }) {
 		errs = append(errs, setSysctl(k.cfg.NetNS, "net/ipv4/ip_forward", "1"))
 	}
 	if hasIPv6(p.podCIDRs) {
-		errs = append(errs, setSysctl(k.cfg.NetNS, "net/ipv6/conf/all/forwarding", "1"))
+		errs = append(errs, k.keepRouterAdvertisements(links), setSysctl(k.cfg.NetNS, "net/ipv6/conf/all/forwarding", "1"))
 	}
 	return errors.Join(errs...)
+}
+
+// keepRouterAdvertisements has the interfaces that take router advertisements now go on doing
+// so once the machine forwards. By default the kernel would drop its default route then.
+func (k *kernel) keepRouterAdvertisements(links []link) error {
+	return ns.Do(k.cfg.NetNS, func() error {
+		var errs []error
+		for _, l := range links {
+			conf := "net/ipv6/conf/" + l.name
+			if hasSysctl(conf+"/accept_ra", "1") && hasSysctl(conf+"/forwarding", "0") {
+				errs = append(errs, writeSysctl(conf+"/accept_ra", "2"))
+			}
+		}
+		return errors.Join(errs...)
+	})
 }
 
 // conntrackTimeouts returns the timeouts of connection tracking that upstream's
@@ -145,12 +160,15 @@ func (k *kernel) setConntrackTimeouts() error {
 
 // writeSysctl writes a value unless it is there already.
 func writeSysctl(name, value string) error {
-	path := filepath.Join("/proc/sys", name)
-	have, err := os.ReadFile(path)
-	if err == nil && string(bytes.TrimSpace(have)) == value {
+	if hasSysctl(name, value) {
 		return nil
 	}
-	return os.WriteFile(path, []byte(value), 0o644)
+	return os.WriteFile(filepath.Join("/proc/sys", name), []byte(value), 0o644)
+}
+
+func hasSysctl(name, value string) bool {
+	have, err := os.ReadFile(filepath.Join("/proc/sys", name))
+	return err == nil && string(bytes.TrimSpace(have)) == value
 }
 
 // syncLocalLink keeps the interface with the addresses that this peer serves

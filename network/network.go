@@ -222,7 +222,7 @@ func (n *Network) Reconcile(ctx context.Context) error {
 	errs := []error{
 		cniErr,
 		k.syncPlaintextFilter(p, mayDelete),
-		k.enableForwarding(p),
+		k.enableForwarding(p, f.links),
 		k.syncLocalLink(slices.Concat(n.cfg.Local, p.listProbeAddresses()), mayDelete),
 		k.syncMasquerade(p.podCIDRs, mayDelete),
 		k.syncOverlayFilter(p, f.peers, mayDelete),
