@@ -69,6 +69,7 @@ nightly: test-vm clients ecosystem gateway conformance conformance-storage chaos
 	$(AS_BUILT) $(GO) run ./tests/chaos -unfenced # and so would chaos
 	NIGHTLY=1 $(GOTEST) -timeout 15m -count 1 -run 'TheShop|WithAWitness|EnoughFullPeers|VirtualAddress' ./tests/e2e
 	FIVE_PEERS=1 $(GOTEST) -timeout 15m -count 1 -run TestAnUpgradeLoses ./tests/e2e
+	NIGHTLY=1 $(GOTEST) -timeout 20m -count 1 -run TestPodNetwork ./tests/e2e # labs of their own: IPv6, dual-stack, a cloud, another CNI
 	cd tests/logstores && $(GOTEST) -count 1 .
 
 bench: build images ## figures: start, pods, memory, idle writes, requests, DNS

@@ -93,6 +93,9 @@ func newLabUp(c Config, f *labFlags) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := daemon.CheckTunnel(m.Network.Overlay); err != nil {
+				return err
+			}
 			if err := l.Up(cmd.Context(), m); err != nil {
 				return err
 			}
@@ -119,6 +122,8 @@ func newLabUp(c Config, f *labFlags) *cobra.Command {
 		})
 	cmd.Flags().IntVar(&m.Peers, "peers", 0, "how many peers (default 3, or those that the lab has)")
 	cmd.Flags().IntVar(&m.Workers, "workers", 0, "how many workers beside them (default those that the lab has)")
+	cmd.Flags().StringVar((*string)(&m.Network.IPFamily), "ip-family", "", "addresses of a new lab's machines, pods and Services: ipv4 (default), ipv6 or dual")
+	cmd.Flags().StringVar(&m.Network.Overlay, "overlay", "", "the peers' --overlay in a new lab (default auto)")
 	cmd.Flags().StringVar(&images, "images", "", "directory whose .tar files are imported as images on every peer")
 	cmd.Flags().BoolVar(&m.Internet, "internet", false, "let the peers pull images from wherever this machine can; pods have no way out all the same")
 	return cmd

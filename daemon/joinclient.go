@@ -243,7 +243,7 @@ func (j *joiner) judgeSettings(mesh map[string]string) error {
 	if j.APIOnly() {
 		return nil
 	}
-	return checkTunnel(s.Overlay)
+	return CheckTunnel(s.Overlay)
 }
 
 // parseJoinAddress reads where a peer is, as people write it: a host, one with

@@ -18,10 +18,10 @@ func checkKernel(proxy network.ProxyMode) error {
 	return errors.Join(checkOverlay(), network.Check(proxy), checkCgroups())
 }
 
-// checkTunnel fails if the kernel lacks the tunnel of a mesh with that --overlay.
-func checkTunnel(overlay string) error {
-	if network.Overlay(overlay) != network.OverlayWireGuard {
-		return nil // every peer has VXLAN
+// CheckTunnel fails if there is no such --overlay, or the kernel lacks its tunnel.
+func CheckTunnel(overlay string) error {
+	if mode, err := network.ParseOverlay(overlay); mode != network.OverlayWireGuard {
+		return err // every peer has VXLAN
 	}
 	return network.CheckWireGuard()
 }

@@ -65,7 +65,7 @@ func lookAtMachine(ctx context.Context, c Config) (*heldPorts, machineFacts) {
 	_, err := loadRecord(c.DataDir)
 	m.hasPeer = err == nil
 	if !c.APIOnly() {
-		m.kernel = errors.Join(checkKernel(c.ProxyMode), checkTunnel(c.Overlay))
+		m.kernel = errors.Join(checkKernel(c.ProxyMode), CheckTunnel(c.Overlay))
 	}
 	for _, a := range c.Addresses {
 		l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", netip.AddrPortFrom(a, 0).String())

@@ -34,13 +34,20 @@ var _ Commands = Skein{}
 
 // writeConfig writes the peer's configuration file, whose keys are the flags of `skein up`.
 func writeConfig(p Peer) error {
-	text, err := json.MarshalIndent(map[string]any{
+	flags := map[string]any{
 		// It finds its address itself, as a machine does whose lease may change.
 		"name": p.Name, "data-dir": p.Dir, "state-dir": p.StateDir(),
 		"kubeconfig-out": p.Kubeconfig(), "cgroup-parent": p.Cgroup,
 		// The disk is the whole machine's: how full it is is not the lab's concern.
 		"eviction-hard": []string{"memory.available<100Mi"}, "image-gc-high-threshold": 100,
-	}, "", "  ")
+	}
+	if p.IPFamily != "" {
+		flags["cluster-cidr"], flags["service-cidr"] = p.IPFamily.podRanges(), p.IPFamily.serviceRanges()
+	}
+	if p.Overlay != "" {
+		flags["overlay"] = p.Overlay
+	}
+	text, err := json.MarshalIndent(flags, "", "  ")
 	if err == nil {
 		err = atomicfile.Write(p.ConfigFile(), append(text, '\n'), 0o600)
 	}

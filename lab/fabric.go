@@ -23,18 +23,6 @@ const (
 	peerDevice = "eth0"
 )
 
-// fabricPrefix is of the range for benchmarks of network devices (RFC 2544),
-// which no real network has.
-func fabricPrefix() netip.Prefix { return netip.MustParsePrefix("198.18.0.0/24") }
-
-func fabricGateway() netip.Addr { return fabricPrefix().Addr().Next() }
-
-func peerAddress(i int) netip.Addr {
-	a := fabricPrefix().Addr().As4()
-	a[3] = byte(11 + i)
-	return netip.AddrFrom4(a)
-}
-
 // withNetlink calls f with a netlink handle in the namespace that is bound to path.
 func withNetlink(path string, f func(h *netlink.Handle, ns int) error) error {
 	file, err := os.Open(path)
@@ -51,7 +39,7 @@ func withNetlink(path string, f func(h *netlink.Handle, ns int) error) error {
 }
 
 // ensureFabric makes the fabric and the links of the peers that lack one.
-func ensureFabric(dir string, peers []Peer) error {
+func ensureFabric(dir string, s *state) error {
 	fabric := namespacePath(dir, fabricNS)
 	if err := pinNamespace(fabric); err != nil {
 		return err
@@ -60,13 +48,13 @@ func ensureFabric(dir string, peers []Peer) error {
 		if err := ensureBridge(h, bridge); err != nil {
 			return err
 		}
-		if err := ensureAddress(h, bridge, fabricGateway()); err != nil {
+		if err := ensureAddresses(h, bridge, s.IPFamily.hostAddresses(gatewayHost)); err != nil {
 			return err
 		}
-		if err := refuseElsewhere(h); err != nil {
+		if err := refuseElsewhere(h, s.IPFamily); err != nil {
 			return err
 		}
-		for _, p := range peers {
+		for _, p := range s.Peers {
 			if err := ensurePeer(h, dir, p); err != nil {
 				return fmt.Errorf("link peer %s: %w", p.Name, err)
 			}
@@ -77,7 +65,7 @@ func ensureFabric(dir string, peers []Peer) error {
 
 // refuseElsewhere makes all addresses outside the fabric its own: nobody listens there. The
 // route is in the main table, where that of the peers comes first.
-func refuseElsewhere(h *netlink.Handle) error {
+func refuseElsewhere(h *netlink.Handle, family IPFamily) error {
 	if err := linkUp(h, "lo"); err != nil {
 		return err
 	}
@@ -85,12 +73,13 @@ func refuseElsewhere(h *netlink.Handle) error {
 	if err != nil {
 		return fmt.Errorf("find lo: %w", err)
 	}
-	all := &net.IPNet{IP: net.IPv4zero.To4(), Mask: net.CIDRMask(0, 32)}
-	err = h.RouteReplace(&netlink.Route{
-		LinkIndex: lo.Attrs().Index, Dst: all, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST, Table: unix.RT_TABLE_MAIN,
-	})
-	if err != nil {
-		return fmt.Errorf("refuse what goes elsewhere: %w", err)
+	for _, all := range family.pickRanges("0.0.0.0/0", "::/0") {
+		err = h.RouteReplace(&netlink.Route{
+			LinkIndex: lo.Attrs().Index, Dst: ipNet(all), Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST, Table: unix.RT_TABLE_MAIN,
+		})
+		if err != nil {
+			return fmt.Errorf("refuse what goes elsewhere: %w", err)
+		}
 	}
 	return nil
 }
@@ -150,26 +139,29 @@ func replaceAddress(dir string, p Peer, old netip.Addr) error {
 		if err != nil {
 			return fmt.Errorf("find %s: %w", peerDevice, err)
 		}
-		if err := h.AddrDel(dev, &netlink.Addr{IPNet: onFabric(old)}); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-			return fmt.Errorf("remove address: %w", err)
+		for _, a := range p.IPFamily.machineAddresses(old) {
+			if err := h.AddrDel(dev, &netlink.Addr{IPNet: ipNet(a)}); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
+				return fmt.Errorf("remove address: %w", err)
+			}
 		}
 		return configurePeerLink(h, p)
 	})
 }
 
-// configurePeerLink sets a peer's address and default route. Without the route the kernel
+// configurePeerLink sets a peer's addresses and default routes. Without a route the kernel
 // refuses packets to service addresses before any rule can redirect them.
 func configurePeerLink(h *netlink.Handle, p Peer) error {
-	if err := ensureAddress(h, peerDevice, p.Address); err != nil {
+	if err := ensureAddresses(h, peerDevice, p.IPFamily.machineAddresses(p.Address)); err != nil {
 		return err
 	}
 	dev, err := h.LinkByName(peerDevice)
 	if err != nil {
 		return fmt.Errorf("find %s: %w", peerDevice, err)
 	}
-	route := &netlink.Route{LinkIndex: dev.Attrs().Index, Gw: fabricGateway().AsSlice()}
-	if err := h.RouteReplace(route); err != nil {
-		return fmt.Errorf("set default route: %w", err)
+	for _, gateway := range p.IPFamily.hostAddresses(gatewayHost) {
+		if err := h.RouteReplace(&netlink.Route{LinkIndex: dev.Attrs().Index, Gw: gateway.Addr().AsSlice()}); err != nil {
+			return fmt.Errorf("set default route: %w", err)
+		}
 	}
 	return nil
 }
@@ -268,19 +260,25 @@ func linkUp(h *netlink.Handle, name string) error {
 	return nil
 }
 
-func ensureAddress(h *netlink.Handle, name string, a netip.Addr) error {
+func ensureAddresses(h *netlink.Handle, name string, all []netip.Prefix) error {
 	l, err := h.LinkByName(name)
 	if err != nil {
 		return fmt.Errorf("find link %s: %w", name, err)
 	}
-	if err := h.AddrReplace(l, &netlink.Addr{IPNet: onFabric(a)}); err != nil {
-		return fmt.Errorf("set address of %s: %w", name, err)
+	for _, a := range all {
+		address := &netlink.Addr{IPNet: ipNet(a)}
+		if a.Addr().Is6() {
+			address.Flags = unix.IFA_F_NODAD // usable at once
+		}
+		if err := h.AddrReplace(l, address); err != nil {
+			return fmt.Errorf("set address of %s: %w", name, err)
+		}
 	}
 	return linkUp(h, name)
 }
 
-func onFabric(a netip.Addr) *net.IPNet {
-	return &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(fabricPrefix().Bits(), 32)}
+func ipNet(p netip.Prefix) *net.IPNet {
+	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
 func linkAttrs(name string) netlink.LinkAttrs {

@@ -127,7 +127,7 @@ func Forward(ctx context.Context, dir string) error {
 		}
 	}
 	if s.Outside {
-		ln, err := listenOutside(ctx, dir)
+		ln, err := listenOutside(ctx, dir, s.IPFamily)
 		if err != nil {
 			return err
 		}

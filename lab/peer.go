@@ -33,7 +33,7 @@ type startingPeer struct {
 // it returns when the peer has not given up for some seconds.
 func (l *Lab) Start(ctx context.Context, name string) error {
 	return l.withPeer(ctx, name, func(s *state, p *Peer) error {
-		if err := ensureFabric(l.cfg.Dir, s.Peers); err != nil {
+		if err := ensureFabric(l.cfg.Dir, s); err != nil {
 			return fmt.Errorf("make the lab's network: %w", err)
 		}
 		if err := l.ensureForwarder(ctx, s); err != nil {

@@ -12,6 +12,8 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -28,7 +30,9 @@ import (
 
 const proxyPort = 3128
 
-func proxyAddress() netip.AddrPort { return netip.AddrPortFrom(fabricGateway(), proxyPort) }
+func proxyAddress(f IPFamily) netip.AddrPort {
+	return netip.AddrPortFrom(f.hostAddresses(gatewayHost)[0].Addr(), proxyPort)
+}
 
 // allowOutside notes that the lab has a proxy. It fails if a peer runs: peers get the
 // proxy's address in their environment when they start.
@@ -50,21 +54,24 @@ func allowOutside(s *state) error {
 
 // proxyEnv returns the environment variables that lead a peer's programs to the proxy.
 // Addresses of the mesh itself are excepted.
-func proxyEnv() []string {
-	at := "http://" + proxyAddress().String()
-	direct := fabricPrefix().String() + ",127.0.0.0/8,10.0.0.0/8,localhost,.svc,.cluster.local"
-	return []string{"HTTP_PROXY=" + at, "HTTPS_PROXY=" + at, "NO_PROXY=" + direct}
+func proxyEnv(f IPFamily) []string {
+	at := "http://" + proxyAddress(f).String()
+	direct := []string{"127.0.0.0/8", "localhost", ".svc", ".cluster.local"}
+	for _, p := range slices.Concat(f.fabricPrefixes(), f.pickRanges("10.0.0.0/8", "fd00:10::/32")) {
+		direct = append(direct, p.String())
+	}
+	return []string{"HTTP_PROXY=" + at, "HTTPS_PROXY=" + at, "NO_PROXY=" + strings.Join(direct, ",")}
 }
 
 // listenOutside listens at the proxy's address in the fabric.
-func listenOutside(ctx context.Context, dir string) (ln net.Listener, err error) {
+func listenOutside(ctx context.Context, dir string, f IPFamily) (ln net.Listener, err error) {
 	err = osthread.Do(func() error {
 		if err := enterNamespace(namespacePath(dir, fabricNS), unix.CLONE_NEWNET); err != nil {
 			return err
 		}
 		var lc net.ListenConfig
 		var err error
-		ln, err = lc.Listen(ctx, "tcp", proxyAddress().String())
+		ln, err = lc.Listen(ctx, "tcp", proxyAddress(f).String())
 		return err
 	})
 	if err != nil {

@@ -19,6 +19,8 @@ import (
 
 // Peer is one peer of a lab.
 type Peer struct {
+	Network // the lab's
+
 	Name    string     `json:"name"`
 	Address netip.Addr `json:"address"`
 	// Dir is its directory, with the data.
@@ -58,6 +60,8 @@ func (p Peer) Kubeconfig() string { return filepath.Join(p.Dir, "kubeconfig.yaml
 
 // state is kept in lab.json between commands.
 type state struct {
+	Network
+
 	// Any is the loopback port that leads to the API of any peer that answers.
 	Any   int    `json:"any"`
 	Peers []Peer `json:"peers"`
@@ -113,7 +117,7 @@ func (s *state) listFull() []Peer {
 func (s *state) freeAddress() (netip.Addr, error) {
 	for range 240 {
 		s.Moved = s.Moved%140 + 1
-		a := peerAddress(maxPeers + s.Moved)
+		a := s.IPFamily.peerAddress(maxPeers + s.Moved)
 		if !slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.Address == a }) {
 			return a, nil
 		}

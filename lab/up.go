@@ -23,6 +23,8 @@ type Mesh struct {
 	// Internet lets the peers pull images from wherever this machine can; else
 	// nothing of theirs gets out.
 	Internet bool
+	// Network is that of a new lab; one that exists keeps its own.
+	Network Network
 }
 
 const maxPeers = 100
@@ -45,6 +47,9 @@ func (l *Lab) Up(ctx context.Context, m Mesh) error {
 		if err != nil {
 			return err
 		}
+		if err := s.chooseNetwork(m.Network); err != nil {
+			return err
+		}
 		if m.Internet {
 			if err := allowOutside(s); err != nil {
 				return err
@@ -53,7 +58,7 @@ func (l *Lab) Up(ctx context.Context, m Mesh) error {
 		if err := l.planPeers(ctx, s, m); err != nil {
 			return err
 		}
-		if err := ensureFabric(l.cfg.Dir, s.Peers); err != nil {
+		if err := ensureFabric(l.cfg.Dir, s); err != nil {
 			return fmt.Errorf("make the lab's network: %w", err)
 		}
 		if err := l.ensureForwarder(ctx, s); err != nil {
@@ -90,7 +95,7 @@ func (l *Lab) planPeers(ctx context.Context, s *state, m Mesh) error {
 		}
 	}
 	for i := 0; full < m.Peers; i++ {
-		added, err := l.planPeer(ctx, s, Peer{Name: "p" + strconv.Itoa(i+1), Address: peerAddress(i)}, i+1)
+		added, err := l.planPeer(ctx, s, Peer{Name: "p" + strconv.Itoa(i+1), Address: s.IPFamily.peerAddress(i)}, i+1)
 		if err != nil {
 			return err
 		}
@@ -116,7 +121,7 @@ func (l *Lab) planPeer(ctx context.Context, s *state, p Peer, port int) (int, er
 	if _, err := s.findPeer(p.Name); err == nil {
 		return 0, nil
 	}
-	p.Dir, p.Cgroup, p.Outside = filepath.Join(l.cfg.Dir, p.Name), l.peerCgroup(p.Name), s.Outside
+	p.Dir, p.Cgroup, p.Outside, p.Network = filepath.Join(l.cfg.Dir, p.Name), l.peerCgroup(p.Name), s.Outside, s.Network
 	var err error
 	if p.API, err = freePort(ctx, 16443+port); err != nil {
 		return 0, err
