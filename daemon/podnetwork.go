@@ -55,7 +55,8 @@ func (u *ownUplink) change(apply func(*presence.Uplink)) {
 	}
 }
 
-// follow calls publish with the uplink, now and after each change, until ctx ends.
+// follow calls publish with the uplink, now and after each change, until ctx ends. One
+// may run at a time.
 func (u *ownUplink) follow(ctx context.Context, publish func(presence.Uplink)) {
 	for {
 		u.mu.Lock()

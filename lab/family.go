@@ -29,11 +29,6 @@ type Network struct {
 // chooseNetwork gives a new lab the network that is wanted. Of one that exists it fails if
 // that is another.
 func (s *state) chooseNetwork(want Network) error {
-	switch want.IPFamily {
-	case "", IPv4, IPv6, DualStack:
-	default:
-		return fmt.Errorf("ip-family %q: want %s, %s or %s", want.IPFamily, IPv4, IPv6, DualStack)
-	}
 	if len(s.Peers) == 0 {
 		s.Network = want
 		return nil

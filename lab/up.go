@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -38,6 +39,9 @@ func (l *Lab) Up(ctx context.Context, m Mesh) error {
 	}
 	if m.Workers < 0 || m.Workers > maxPeers {
 		return fmt.Errorf("lab with %d workers: it can have up to %d", m.Workers, maxPeers)
+	}
+	if f := m.Network.IPFamily; !slices.Contains([]IPFamily{"", IPv4, IPv6, DualStack}, f) {
+		return fmt.Errorf("ip-family %q: want %s, %s or %s", f, IPv4, IPv6, DualStack)
 	}
 	return l.withLock(ctx, func() error {
 		s, err := readState(l.cfg.Dir)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"log/slog"
-	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -86,7 +85,7 @@ func (p *prober) run(ctx context.Context, changed func()) {
 	defer readers.Wait()
 	sockets, heard := map[bool]*echoSocket{}, make(chan echo)
 	defer func() {
-		for s := range maps.Values(sockets) {
+		for _, s := range sockets {
 			_ = s.Close() // nothing is buffered
 		}
 	}()

@@ -128,8 +128,8 @@ func sendText(from *nstest.NS, to, text string) {
 	})
 }
 
-// hearsOnly has send speak, and then the pod of from: that must be the first that the pod
-// of to hears.
+// hearsOnly checks that the pod of to hears nothing of what send sends, and does hear the pod
+// of from.
 func hearsOnly(t *testing.T, from, to *peer, send func()) {
 	t.Helper()
 	var in net.PacketConn
