@@ -2,6 +2,7 @@ package network
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -12,11 +13,13 @@ import (
 // senderTable is the name of the table that drops what pods send in another's name.
 const senderTable = "skein-senders"
 
-// syncSenderFilter keeps the table where pods have IPv6. What they send by IPv4 the kernel
-// checks itself, and from other pods it takes no IPv6 at all (see package cni): there no
-// packet passes a rule.
+// syncSenderFilter keeps the table for the families that pods have. For IPv4 the rp_filter of a pod's
+// link would do, but that of conf/all outranks it where it is 2 (loose), as on Ubuntu.
 func (k *kernel) syncSenderFilter(p plan, mayDelete bool) error {
 	var all []netip.Prefix
+	if slices.ContainsFunc(p.podCIDRs, func(c netip.Prefix) bool { return c.Addr().Is4() }) {
+		all = append(all, netip.PrefixFrom(netip.IPv4Unspecified(), 0))
+	}
 	if hasIPv6(p.podCIDRs) {
 		all = append(all, netip.PrefixFrom(netip.IPv6Unspecified(), 0))
 	}

@@ -1,8 +1,10 @@
 package network_test
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"testing"
 	"time"
 
@@ -25,18 +27,29 @@ func routeTo(t *testing.T, in *nstest.NS, link, to string) {
 	})
 }
 
-func TestAPodSendsIPv6InItsOwnNameOnly(t *testing.T) {
-	const machine, own, others, strange = "fd00:99::1", "fd00:1::5", "fd00:1::6", "2001:db8::9"
+func TestAPodSendsInItsOwnNameOnly(t *testing.T) {
+	t.Run("IPv6", func(t *testing.T) {
+		testSenders(t, "fd00:1::/64", "fd00:99::1", "fd00:1::5", "fd00:1::6", "2001:db8::9")
+	})
+	t.Run("IPv4", func(t *testing.T) {
+		testSenders(t, "10.244.1.0/24", "192.0.2.1", "10.244.1.5", "10.244.1.6", "198.51.100.9")
+	})
+}
+
+func testSenders(t *testing.T, pods, machine, own, others, strange string) {
+	t.Helper()
+	host := fmt.Sprint("/", addr(own).BitLen())
 	m, pod, other := nstest.New(t), nstest.New(t), nstest.New(t)
-	m.Join(t, "skp0", machine+"/128", pod, "eth0", own+"/128")
-	m.Join(t, "skp1", "", other, "eth0", others+"/128")
+	m.Join(t, "skp0", machine+host, pod, "eth0", own+host)
+	m.Join(t, "skp1", "", other, "eth0", others+host)
 	routeTo(t, m, "skp0", own)
 	routeTo(t, m, "skp1", others)
 	routeTo(t, pod, "eth0", machine)
 	for _, a := range []string{others, strange} {
-		pod.Address(t, "eth0", a+"/128")
+		pod.Address(t, "eth0", a+host)
 	}
-	self := network.Peer{Name: "p1", PodCIDRs: []netip.Prefix{prefix("fd00:1::/64")}}
+	m.Do(t, func() error { return os.WriteFile("/proc/sys/net/ipv4/conf/all/rp_filter", []byte("2"), 0o600) })
+	self := network.Peer{Name: "p1", PodCIDRs: []netip.Prefix{prefix(pods)}}
 	feed := &network.Feed{}
 	feed.Set([]network.Peer{self})
 	n, err := network.New(network.Config{Peer: self.Name, NetNS: m.Path, Peers: feed})
@@ -47,12 +60,12 @@ func TestAPodSendsIPv6InItsOwnNameOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	var heard net.PacketConn
-	m.Do(t, func() (err error) { heard, err = net.ListenPacket("udp6", "["+machine+"]:99"); return err })
+	m.Do(t, func() (err error) { heard, err = net.ListenPacket("udp", net.JoinHostPort(machine, "99")); return err })
 	defer heard.Close()
 	send := func(from string) {
 		t.Helper()
 		pod.Do(t, func() error {
-			c, err := (&net.Dialer{LocalAddr: &net.UDPAddr{IP: net.ParseIP(from)}}).Dial("udp6", "["+machine+"]:99")
+			c, err := (&net.Dialer{LocalAddr: &net.UDPAddr{IP: net.ParseIP(from)}}).Dial("udp", net.JoinHostPort(machine, "99"))
 			if err != nil {
 				return err
 			}
