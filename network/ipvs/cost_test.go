@@ -13,6 +13,7 @@ import (
 
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/network/lb/lbtest"
+	"skein.dev/skein/network/ns"
 	"skein.dev/skein/network/nstest"
 )
 
@@ -21,7 +22,7 @@ import (
 func tapNetlink(t *testing.T, n *nstest.NS) func() int {
 	t.Helper()
 	var fd int
-	n.Do(t, func() (err error) {
+	err := ns.Do(n.Path, func() (err error) {
 		tap := &netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Name: "tap", Flags: net.FlagUp}, LinkType: "nlmon"}
 		if err := netlink.LinkAdd(tap); err != nil {
 			return err
@@ -30,6 +31,11 @@ func tapNetlink(t *testing.T, n *nstest.NS) func() int {
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, int(all))
 		return err
 	})
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		t.Skip("no nlmon here; `make test-vm` runs this test on a kernel that has it")
+	} else if err != nil {
+		t.Fatal(err)
+	}
 	t.Cleanup(func() { unix.Close(fd) })
 	return func() (count int) {
 		for buf := make([]byte, 1<<16); ; {

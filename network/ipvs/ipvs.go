@@ -71,9 +71,11 @@ func (c Config) canHave(f lb.Front) bool {
 }
 
 // canBalance reports whether IPVS gets the service's connections. It has the same servers for all
-// clients, and does not ask whose the address is.
+// clients, and does not ask whose the address is. Nor does it check sources: at an address of the
+// machine it would serve everybody once the nftables are flushed.
 func (c Config) canBalance(s lb.Service) bool {
-	return c.canHave(s.Front) && len(s.Backends) > 0 && len(s.Inside) == 0 && !s.Local && !s.SendsDatagramsTo(c.Ports)
+	return c.canHave(s.Front) && len(s.Backends) > 0 && len(s.Inside) == 0 && len(s.Sources) == 0 &&
+		!s.Local && !s.SendsDatagramsTo(c.Ports)
 }
 
 // Fronts returns the fronts that are in the kernel.

@@ -39,8 +39,8 @@ func adapter(t *testing.T) lbtest.Adapter {
 			}
 			return b
 		},
-		Flush:    flushNftables,
-		Patience: 900 * time.Millisecond, // the guest is emulated
+		Flush:   flushNftables,
+		Silence: 900 * time.Millisecond, // the guest is emulated
 	}
 }
 
@@ -171,7 +171,11 @@ func TestPoliciesHoldForWhatIPVSSendsOn(t *testing.T) {
 			t.Fatal(err)
 		}
 		for from, want := range map[lbtest.From]error{lbtest.Client: lbtest.ErrSilent, 2: lbtest.ErrSilent, 1: nil, 0: nil, lbtest.Host: nil} {
-			if _, err := m.Dial(t, from, m.front); !errors.Is(err, want) {
+			dial := m.Dial
+			if want != nil {
+				dial = m.Probe
+			}
+			if _, err := dial(t, from, m.front); !errors.Is(err, want) {
 				t.Errorf("%s from %d: got %v, want %v", m.front, from, err, want)
 			}
 		}
@@ -185,7 +189,7 @@ func TestWhatAnotherProgramRemovesIsNoticedAndOpensNothing(t *testing.T) {
 	lost := m.watch(t)
 	for name, remove := range map[string]func() error{"services": m.raw.Flush, "rules": iprule.ToIPVS.Clean} {
 		m.Places[lbtest.Host].Do(t, remove)
-		if r, err := m.Dial(t, lbtest.Client, m.front); err == nil {
+		if r, err := m.Probe(t, lbtest.Client, m.front); err == nil {
 			t.Errorf("without the %s: answered by %v", name, r)
 		}
 		<-lost
@@ -279,4 +283,55 @@ func TestModesFollowEachOther(t *testing.T) {
 		}
 		return errors.Join(err, err2, err3)
 	})
+}
+
+func TestSourceRangesAreNotLeftToIPVS(t *testing.T) {
+	m := newMachine(t, false)
+	f := lb.Front{Addr: m.Address(lbtest.Host), Protocol: lb.TCP, Port: 80}
+	lbtest.Lead(t, m.balancer, m.Server(0), f)
+	closed := lb.Service{Front: f, Backends: []netip.AddrPort{m.Server(0)}, Sources: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
+	if err := m.balancer.Apply(t.Context(), lb.Change{Set: []lb.Service{closed}}); err != nil {
+		t.Fatal(err)
+	}
+	m.Flush(t)
+	m.ExpectServer(t, f, netip.AddrPort{})
+}
+
+func TestOnlyTheDefaultTimeoutIsChanged(t *testing.T) {
+	m := newMachine(t, false)
+	for _, want := range []time.Duration{135 * time.Minute, time.Hour} {
+		lbtest.Lead(t, m.Open(t), m.Server(0), m.front)
+		if got, err := m.raw.GetConfig(); err != nil || got.TimeoutTCP != want {
+			t.Errorf("got %v, %v; want %v", got, err, want)
+		}
+		if err := m.raw.SetConfig(&libipvs.Config{TimeoutTCP: time.Hour}); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// Policies let in all that the machine sends, and by IPv6 the kernel takes such sources from any link.
+func TestNobodyPassesIPVSInTheMachinesName(t *testing.T) {
+	m := newMachine(t, true)
+	m.front.Protocol = lb.UDP
+	at, forged := netip.AddrPortFrom(m.Address(0), 9), m.Address(lbtest.Host)
+	var server *net.UDPConn
+	m.Places[0].Do(t, func() (err error) { server, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(at)); return err })
+	defer server.Close()
+	lbtest.Lead(t, m.balancer, at, m.front)
+	m.Places[lbtest.Client].Address(t, "lo", forged.String()+"/128")
+	for _, source := range []netip.Addr{forged, m.Address(lbtest.Client)} {
+		m.Places[lbtest.Client].Do(t, func() error {
+			c, err := net.DialUDP("udp", &net.UDPAddr{IP: source.AsSlice()}, &net.UDPAddr{IP: m.VIP.AsSlice(), Port: int(m.front.Port)})
+			if err != nil {
+				return err
+			}
+			_, err = c.Write([]byte("?"))
+			return errors.Join(err, c.Close())
+		})
+	}
+	_ = server.SetReadDeadline(time.Now().Add(lbtest.Patience))
+	if _, from, err := server.ReadFromUDPAddrPort(make([]byte, 1)); from.Addr() != m.Address(lbtest.Client) {
+		t.Errorf("the first datagram is from %v (%v), want the client's own address", from, err)
+	}
 }

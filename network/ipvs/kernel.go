@@ -27,9 +27,12 @@ const (
 	// flagOurs is a flag for schedulers that ours does not read. It tells our services from those
 	// of other programs, also after the nftables were flushed. ipvsadm shows it as flag-3.
 	flagOurs = 0x20
-	// idleTimeout is that of TCP connections. The default is 15 minutes, less than the time after
-	// which a client sends its first keepalive.
-	idleTimeout = 24 * time.Hour
+	// idleTimeout is that of TCP connections: just over the two hours after which a client sends
+	// its first keepalive (RFC 1122), where the default is 15 minutes. It is no longer because
+	// nothing else bounds the entries of IPVS.
+	idleTimeout = 2*time.Hour + 15*time.Minute
+	// defaultIdleTimeout is the kernel's.
+	defaultIdleTimeout = 15 * time.Minute
 )
 
 // errForeign is the reason for a service whose front is that of another program's.
@@ -77,7 +80,11 @@ func mayHaveServices(netns string) (found bool, _ error) {
 
 // configure sets what IPVS does for all services of the network namespace.
 func (k kernel) configure(netns string) error {
-	if err := k.SetConfig(&libipvs.Config{TimeoutTCP: idleTimeout}); err != nil {
+	have, err := k.GetConfig()
+	if err == nil && have.TimeoutTCP == defaultIdleTimeout { // another one is somebody's choice
+		err = k.SetConfig(&libipvs.Config{TimeoutTCP: idleTimeout})
+	}
+	if err != nil {
 		return fmt.Errorf("set timeout of IPVS: %w", err)
 	}
 	return ns.Do(netns, func() error {

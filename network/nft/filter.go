@@ -221,20 +221,13 @@ func (tx *filterWriter) addBase() error {
 			Name: d.name, Table: t, Type: nftables.ChainTypeFilter, Policy: &accept,
 			Hooknum: nftables.ChainHookForward, Priority: new(*nftables.ChainPriorityFilter + d.order),
 		})
+		tx.c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: append(matchEstablished(), &expr.Verdict{Kind: expr.VerdictAccept})})
 		balanced := tx.addBalancedChain(d)
 		rule := func(exprs ...expr.Any) {
 			for _, to := range []*nftables.Chain{ch, balanced} {
 				tx.c.AddRule(&nftables.Rule{Table: t, Chain: to, Exprs: exprs})
 			}
 		}
-		rule(
-			&expr.Ct{Key: expr.CtKeySTATE, Register: 1},
-			&expr.Bitwise{
-				SourceRegister: 1, DestRegister: 1, Len: 4, Xor: make([]byte, 4),
-				Mask: binaryutil.NativeEndian.PutUint32(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED),
-			},
-			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: make([]byte, 4)},
-			&expr.Verdict{Kind: expr.VerdictAccept})
 		rule( // through a Service a pod may reach itself
 			&expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseNetworkHeader, Offset: tx.sourceOffset(), Len: 2 * tx.size},
 			&expr.Lookup{SourceRegister: reg0, SetName: self.Name, SetID: self.ID},
@@ -254,11 +247,17 @@ func (tx *filterWriter) addBalancedChain(d direction) *nftables.Chain {
 		Name: "balanced-" + d.name, Table: tx.table, Type: nftables.ChainTypeFilter, Policy: new(nftables.ChainPolicyAccept),
 		Hooknum: nftables.ChainHookOutput, Priority: new(*nftables.ChainPriorityFilter + d.order),
 	})
-	// What the machine itself sends; its neighbor discovery may have link-local sources.
-	for _, own := range [][]expr.Any{matchLocalSource(expr.CmpOpEq), matchProtocol(unix.IPPROTO_ICMPV6)} {
-		tx.c.AddRule(&nftables.Rule{Table: tx.table, Chain: ch, Exprs: append(own, &expr.Verdict{Kind: expr.VerdictAccept})})
+	// Open connections come first, which spares most packets the lookup of a route. Then what the
+	// machine itself sends; its neighbor discovery may have link-local sources.
+	for _, match := range [][]expr.Any{matchEstablished(), matchLocalSource(expr.CmpOpEq), matchProtocol(unix.IPPROTO_ICMPV6)} {
+		tx.c.AddRule(&nftables.Rule{Table: tx.table, Chain: ch, Exprs: append(match, &expr.Verdict{Kind: expr.VerdictAccept})})
 	}
 	return ch
+}
+
+// matchEstablished matches the packets of open connections, and errors about them.
+func matchEstablished() []expr.Any {
+	return matchConnection(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
 }
 
 // writeDifference brings the table from what it has to what it is to have. Whatever is named

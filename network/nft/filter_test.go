@@ -38,8 +38,12 @@ func testFilter(t *testing.T, w *world, v6 bool) {
 	t.Helper()
 	f := nft.NewFilter(w.host.Path)
 	client, first, second := w.address[lbtest.Client], w.address[0], w.address[1]
-	reaches := func(from lbtest.From, to int) bool {
-		_, err := w.Dial(t, from, lb.Front{Addr: w.Server(to).Addr(), Protocol: lb.TCP, Port: serverPort})
+	reaches := func(from lbtest.From, to int, expected bool) bool {
+		dial := w.Probe
+		if expected {
+			dial = w.Dial
+		}
+		_, err := dial(t, from, lb.Front{Addr: w.Server(to).Addr(), Protocol: lb.TCP, Port: serverPort})
 		return err == nil
 	}
 	ranges := func(cidr string, except ...netip.Addr) *filter.Set {
@@ -102,7 +106,7 @@ func testFilter(t *testing.T, w *world, v6 bool) {
 			from lbtest.From
 			to   int
 		}{{"client", lbtest.Client, 0}, {"second", 1, 0}, {"host", lbtest.Host, 0}, {"out", 0, 1}} {
-			if reaches(try.from, try.to) {
+			if reaches(try.from, try.to, strings.Contains(step.open, try.name)) {
 				open = append(open, try.name)
 			}
 		}

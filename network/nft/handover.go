@@ -45,6 +45,8 @@ func (f family) writeHandOver(c *nftables.Conn, post *nftables.Chain) {
 		[]expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: markChain}},
 		[]expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: handOverChain}})
 	write(hook("ipvs-deliver", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+1),
+		// Behind IPVS the policies know the machine by its address alone, and IPv6 lets others forge that.
+		slices.Concat(matchConnection(expr.CtKeySTATE, expr.CtStateBitNEW), MatchHandedOver(), matchFromOutside(), matchLocalSource(expr.CmpOpEq), drop),
 		slices.Concat(MatchHandedOver(), markPacket(HandOverMark)))
 	// With the bit, what IPVS sends on would be delivered here again.
 	write(hook("ipvs-delivered", nftables.ChainTypeFilter, nftables.ChainHookInput, ipvsInput-2),
@@ -68,6 +70,15 @@ func MatchHandedOver() []expr.Any {
 	return append(matchConnection(expr.CtKeyMARK, HandOverMark),
 		&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1},
 		&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{original}})
+}
+
+// matchFromOutside matches packets that have not arrived on the loopback interface.
+func matchFromOutside() []expr.Any {
+	const loopback = 1 // its index in every namespace
+	return []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyIIF, Register: 1},
+		&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: binaryutil.NativeEndian.PutUint32(loopback)},
+	}
 }
 
 // markPacket sets the bit HandOverMark of the packet's mark as it is in to.

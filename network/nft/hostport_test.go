@@ -4,7 +4,6 @@ import (
 	"net"
 	"net/netip"
 	"testing"
-	"time"
 
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/network/lb/lbtest"
@@ -41,7 +40,7 @@ func TestOnePortLeadsElsewhereByAddressAndProtocol(t *testing.T) {
 	// With the machine's address as its own, a socket reaches the loopback's.
 	var got lbtest.Reply
 	err := ns.Do(w.host.Path, func() error {
-		d := net.Dialer{Timeout: time.Second, LocalAddr: &net.TCPAddr{IP: host.AsSlice()}}
+		d := net.Dialer{Timeout: lbtest.Patience, LocalAddr: &net.TCPAddr{IP: host.AsSlice()}}
 		c, err := d.DialContext(t.Context(), "tcp", "127.0.0.1:54323")
 		if err != nil {
 			return err

@@ -184,12 +184,14 @@ func (f family) tableExists(c *nftables.Conn) (bool, error) {
 func (t *Table) Forget() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.prepared = false
+	t.prepared, t.written = false, nil
 }
 
 // Apply writes a change, in transactions of bounded size. Services that the
 // kernel refuses are left out and returned in an *lb.RefusedError. After any
 // other error the rest is unchanged, and the same change may be applied again.
+// It is such an error, once, if fronts that were written have gone since the last
+// Forget: the caller is to write all again.
 func (t *Table) Apply(ctx context.Context, ch lb.Change) error {
 	var refused []lb.Refused
 	ch.Set, refused = ch.Sift()
@@ -215,13 +217,10 @@ func (t *Table) Apply(ctx context.Context, ch lb.Change) error {
 // whole or not at all. If it does not, part is split in two again and again
 // until the refused services are found, or *failures is used up.
 func (t *Table) writeLocked(part lb.Change, failures *int) ([]lb.Refused, error) {
-	if err := t.connectLocked(); err != nil {
+	if err := t.prepareTablesLocked(); err != nil {
 		return nil, err
 	}
 	c := t.conn
-	if err := t.prepareTablesLocked(c); err != nil {
-		return nil, err
-	}
 	err := t.commitChangeLocked(c, part)
 	if err == nil {
 		if err = t.recordWrittenLocked(c, part); err != nil {
@@ -236,7 +235,8 @@ func (t *Table) writeLocked(part lb.Change, failures *int) ([]lb.Refused, error)
 	first, second := lb.Change{Remove: part.Remove}, lb.Change{Set: part.Set}
 	if len(part.Remove) == 0 {
 		if len(part.Set) == 1 {
-			return []lb.Refused{{Service: part.Set[0], Err: err}}, nil
+			// The service is not to blame if the tables were gone.
+			return []lb.Refused{{Service: part.Set[0], Err: err}}, t.prepareTablesLocked()
 		}
 		half := len(part.Set) / 2
 		first, second = lb.Change{Set: part.Set[:half]}, lb.Change{Set: part.Set[half:]}
@@ -249,11 +249,8 @@ func (t *Table) writeLocked(part lb.Change, failures *int) ([]lb.Refused, error)
 	return append(bad, more...), err
 }
 
-// connectLocked opens conn, anew unless the last change has left nothing unread in it.
-func (t *Table) connectLocked() (err error) {
-	if t.prepared {
-		return nil
-	}
+// reconnectLocked opens conn anew: a failed change may have left replies unread in it.
+func (t *Table) reconnectLocked() (err error) {
 	t.disconnectLocked()
 	t.conn, t.closeConn, err = openConn(t.cfg.NetNS)
 	return err
@@ -279,11 +276,18 @@ func splitChange(ch lb.Change) (part, rest lb.Change) {
 	return lb.Change{Set: ch.Set[:i], Remove: ch.Remove[:j]}, lb.Change{Set: ch.Set[i:], Remove: ch.Remove[j:]}
 }
 
+// errFrontsLost tells the caller of Apply what Watch cannot, because the tables exist again.
+var errFrontsLost = errors.New("another program has removed services from nftables")
+
 // prepareTablesLocked writes the base rules and reads what else is in the tables.
-func (t *Table) prepareTablesLocked(c *nftables.Conn) error {
+func (t *Table) prepareTablesLocked() error {
 	if t.prepared {
 		return nil
 	}
+	if err := t.reconnectLocked(); err != nil {
+		return err
+	}
+	c, before := t.conn, t.written
 	err := t.writeBases(c)
 	if errors.Is(err, unix.EEXIST) { // the maps of another version have other types
 		if err = deleteTables(c); err == nil {
@@ -301,6 +305,11 @@ func (t *Table) prepareTablesLocked(c *nftables.Conn) error {
 	t.backendUses = map[netip.Addr]int{}
 	for _, fr := range found {
 		t.written[fr] = writtenService{Service: lb.Service{Front: fr}, adopted: true}
+	}
+	for fr := range before {
+		if _, ok := t.written[fr]; !ok {
+			return errFrontsLost
+		}
 	}
 	for _, f := range bothFamilies() {
 		if err := t.adoptBackendsLocked(c, f); err != nil {
@@ -489,7 +498,7 @@ func (t *Table) Clean(context.Context) error {
 		return err
 	}
 	defer done()
-	t.prepared = false
+	t.prepared, t.written = false, nil
 	t.disconnectLocked()
 	return deleteTables(c)
 }

@@ -229,13 +229,13 @@ func TestPacketsOfNoConnectionAreDropped(t *testing.T) {
 		return err
 	})
 	defer out.Close()
-	arrives := func() bool {
+	arrives := func(within time.Duration) bool {
 		segment := make([]byte, 20) // without a checksum it is nobody's
 		segment[0], segment[1], segment[2], segment[3], segment[12], segment[13] = 0x99, 0x99, 0x88, 0x88, 0x50, 0x10
 		if _, err := out.WriteTo(segment, to); err != nil {
 			t.Fatal(err)
 		}
-		_ = in.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
+		_ = in.SetReadDeadline(time.Now().Add(within))
 		for buf := make([]byte, 200); ; {
 			n, _, err := in.ReadFrom(buf)
 			if err != nil {
@@ -246,13 +246,13 @@ func TestPacketsOfNoConnectionAreDropped(t *testing.T) {
 			}
 		}
 	}
-	if !arrives() {
+	if !arrives(lbtest.Patience) {
 		t.Fatal("it does not even arrive without the table: the test proves nothing")
 	}
 	if err := w.Open(t).Apply(t.Context(), lb.Change{Set: crowd(1)}); err != nil {
 		t.Fatal(err)
 	}
-	if arrives() {
+	if arrives(300 * time.Millisecond) {
 		t.Error("it arrived")
 	}
 }

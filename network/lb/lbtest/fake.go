@@ -193,6 +193,12 @@ func (k *Kernel) Dial(t *testing.T, from From, to lb.Front) (Reply, error) {
 	return k.Flow(t, from, to)()
 }
 
+// Probe implements [World].
+func (k *Kernel) Probe(t *testing.T, from From, to lb.Front) (Reply, error) {
+	t.Helper()
+	return k.Dial(t, from, to)
+}
+
 // Flow implements [World].
 func (k *Kernel) Flow(_ *testing.T, from From, to lb.Front) func() (Reply, error) {
 	flow := new(int)

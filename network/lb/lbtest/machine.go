@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/network/ns"
 	"skein.dev/skein/network/nstest"
@@ -26,10 +28,12 @@ type Adapter struct {
 	Flush func() error
 	// Limits are what it cannot do.
 	Limits Limits
-	// Patience is how long a client waits for a connection; default 400 ms. From a second on
-	// a lost first packet would go unnoticed.
-	Patience time.Duration
+	// Silence is how long Probe waits; default 200 ms.
+	Silence time.Duration
 }
+
+// Patience is how long a client waits for an answer that it expects. It is for a loaded machine.
+const Patience = 10 * time.Second
 
 // Settings are what every Adapter is configured with; see nft.Config.
 type Settings struct {
@@ -63,6 +67,11 @@ func NewMachine(t *testing.T, v6 bool, a Adapter) *Machine {
 	m := &Machine{Places: map[From]*nstest.NS{Host: host}, Addresses: map[From]netip.Addr{}, VIP: serviceAddress(v6), adapter: a}
 	host.Forward(t)
 	host.Do(t, func() error { return os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("1"), 0o644) })
+	// This takes the first indexes: the kernel is up to a second late with the carrier of a pair
+	// whose ends have the same one.
+	host.Do(t, func() error {
+		return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "unused0"}, PeerName: "unused1"})
+	})
 	for from := Client; from < Servers; from++ {
 		n := int(from) + 2
 		near, far := fmt.Sprintf("10.9.%d.1", n), fmt.Sprintf("10.9.%d.2", n)
@@ -106,9 +115,9 @@ func (m *Machine) waitForLinks(t *testing.T) {
 		for i := range Servers {
 			direct := lb.Front{Addr: m.Server(i).Addr(), Protocol: lb.TCP, Port: ServerPort}
 			for try := 0; ; try++ {
-				if _, err := m.Dial(t, from, direct); err == nil {
+				if _, err := m.Probe(t, from, direct); err == nil {
 					break
-				} else if try == 20 {
+				} else if try == 150 {
 					t.Fatalf("%d does not reach server %d: %v", from, i, err)
 				}
 			}
@@ -197,6 +206,17 @@ func (m *Machine) Dial(t *testing.T, from From, to lb.Front) (Reply, error) {
 	return m.Flow(t, from, to)()
 }
 
+// Probe implements [World].
+func (m *Machine) Probe(t *testing.T, from From, to lb.Front) (Reply, error) {
+	t.Helper()
+	silence := cmp.Or(m.adapter.Silence, 200*time.Millisecond)
+	c, err := m.connectWithin(t, from, to, silence)
+	if err != nil {
+		return Reply{}, err
+	}
+	return askWithin(c, silence)
+}
+
 // Flow implements [World]. By TCP all requests use one connection.
 func (m *Machine) Flow(t *testing.T, from From, to lb.Front) func() (Reply, error) {
 	t.Helper()
@@ -210,9 +230,14 @@ func (m *Machine) Flow(t *testing.T, from From, to lb.Front) func() (Reply, erro
 // Connect opens a connection, which ends with the test.
 func (m *Machine) Connect(t *testing.T, from From, to lb.Front) (net.Conn, error) {
 	t.Helper()
+	return m.connectWithin(t, from, to, Patience)
+}
+
+func (m *Machine) connectWithin(t *testing.T, from From, to lb.Front, timeout time.Duration) (net.Conn, error) {
+	t.Helper()
 	var c net.Conn
 	err := ns.Do(m.Places[from].Path, func() (err error) {
-		d := net.Dialer{Timeout: cmp.Or(m.adapter.Patience, 400*time.Millisecond)}
+		d := net.Dialer{Timeout: timeout}
 		c, err = d.DialContext(t.Context(), strings.ToLower(to.Protocol.String()), netip.AddrPortFrom(to.Addr, to.Port).String())
 		return err
 	})
@@ -224,12 +249,14 @@ func (m *Machine) Connect(t *testing.T, from From, to lb.Front) (net.Conn, error
 }
 
 // Ask sends a request to a server of a Machine and returns its response.
-func Ask(c net.Conn) (Reply, error) {
+func Ask(c net.Conn) (Reply, error) { return askWithin(c, Patience) }
+
+func askWithin(c net.Conn, timeout time.Duration) (Reply, error) {
 	if _, err := io.WriteString(c, "?"); err != nil {
 		return Reply{}, classifyError(err)
 	}
 	buf := make([]byte, 200)
-	_ = c.SetReadDeadline(time.Now().Add(time.Second)) // if it is closed, Read fails
+	_ = c.SetReadDeadline(time.Now().Add(timeout)) // if it is closed, Read fails
 	n, err := c.Read(buf)
 	if err != nil {
 		return Reply{}, classifyError(err)

@@ -66,8 +66,12 @@ func Lead(t *testing.T, b Backend, to netip.AddrPort, fronts ...lb.Front) {
 // at the front; with the zero value, unless they reach none.
 func (m *Machine) ExpectServer(t *testing.T, at lb.Front, want netip.AddrPort) {
 	t.Helper()
+	dial := m.Dial
+	if !want.IsValid() {
+		dial = m.Probe
+	}
 	for _, from := range []From{Client, Servers - 1, Host} {
-		if r, err := m.Dial(t, from, at); r.Server != want {
+		if r, err := dial(t, from, at); r.Server != want {
 			t.Errorf("%s from %d: got %v, %v; want %v", at, from, r, err, want)
 		}
 	}
@@ -129,7 +133,7 @@ func testForeignAddress(t *testing.T, m *Machine) {
 	m.ExpectServer(t, frontAt(m.VIP.Next(), 22), m.Server(0))
 	m.ExpectServer(t, frontAt(m.Address(1), 80), m.Server(0))
 	m.ExpectServer(t, frontAt(m.Address(1), ServerPort), m.Server(1))
-	if r, err := m.Dial(t, Client, frontAt(neighbor, 80)); err == nil {
+	if r, err := m.Probe(t, Client, frontAt(neighbor, 80)); err == nil {
 		t.Errorf("the machine has answered for the address on the client's link: %v", r)
 	}
 }

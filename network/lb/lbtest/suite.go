@@ -27,47 +27,6 @@ type Backend interface {
 	Clean(ctx context.Context) error
 }
 
-// From is the place that a connection comes from.
-type From int
-
-// Places that are no server's; those of the servers are 0 to Servers-1.
-const (
-	Client From = -1 // a machine outside of the cluster
-	Host   From = -2 // the machine itself
-)
-
-// Servers is the number of servers in a World.
-const Servers = 3
-
-// Reply is the response of a server to a connection.
-type Reply struct {
-	Server netip.AddrPort // the server's own address and port
-	Source netip.Addr     // the client's address as the server sees it
-}
-
-// The errors of connections without a response.
-var (
-	ErrRefused = errors.New("connection refused")
-	ErrSilent  = errors.New("no answer")
-)
-
-// World is a kernel with pods around it.
-type World interface {
-	// Open returns a new adapter on the kernel, as after a restart.
-	Open(t *testing.T) Backend
-	// Server returns the address on which server i listens, with TCP and UDP.
-	Server(i int) netip.AddrPort
-	// Address returns the address of a place.
-	Address(from From) netip.Addr
-	// Dial opens a connection and returns the server's response.
-	Dial(t *testing.T, from From, to lb.Front) (Reply, error)
-	// Flush removes everything from the kernel, without any adapter.
-	Flush(t *testing.T)
-	// Flow returns a function that sends a request from the same UDP port each
-	// time.
-	Flow(t *testing.T, from From, to lb.Front) func() (Reply, error)
-}
-
 // Limits are the parts of the contract that an adapter without help of the kernel cannot keep.
 // The suite holds it to what they say instead.
 type Limits struct {
@@ -119,7 +78,11 @@ func (s *suite) countArrivals(t *testing.T, n int, from From, to lb.Front) map[n
 
 func (s *suite) expectFailure(t *testing.T, from From, to lb.Front, want error) {
 	t.Helper()
-	if r, err := s.Dial(t, from, to); !errors.Is(err, want) {
+	dial := s.Dial
+	if errors.Is(want, ErrSilent) {
+		dial = s.Probe
+	}
+	if r, err := dial(t, from, to); !errors.Is(err, want) {
 		t.Errorf("connect to %s: got %v, %v; want %v", to, r, err, want)
 	}
 }
@@ -229,7 +192,7 @@ func testChanges(t *testing.T, s *suite) {
 	if err := s.Apply(t.Context(), lb.Change{Remove: []lb.Front{f}}); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := s.Dial(t, Client, f); err == nil {
+	if r, err := s.Probe(t, Client, f); err == nil {
 		t.Errorf("removed: still answered by %v", r)
 	}
 	if got := s.countArrivals(t, 3, Client, other); got[s.Server(2)] != 3 {
@@ -294,7 +257,7 @@ func testNodePort(t *testing.T, s *suite) {
 	if err != nil || r.Server != s.Server(0) || r.Source == s.Address(Client) {
 		t.Errorf("got %v, %v; want server 0, which does not see the client", r, err)
 	}
-	if r, err := s.Dial(t, Client, s.frontOn(lb.TCP, 30080)); err == nil {
+	if r, err := s.Probe(t, Client, s.frontOn(lb.TCP, 30080)); err == nil {
 		t.Errorf("the port answers on an address that is not the machine's: %v", r)
 	}
 	fronts, err := s.Fronts(t.Context())
@@ -304,7 +267,7 @@ func testNodePort(t *testing.T, s *suite) {
 	if err := s.Apply(t.Context(), lb.Change{Remove: []lb.Front{f}}); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := s.Dial(t, Client, at); err == nil {
+	if r, err := s.Probe(t, Client, at); err == nil {
 		t.Errorf("removed: still answered by %v", r)
 	}
 }
@@ -512,7 +475,7 @@ func testLocalFront(t *testing.T, s *suite) {
 	s.countArrivals(t, 2, Client, own)
 	s.countArrivals(t, 2, Host, own)
 	for _, from := range []From{Client, Host} {
-		if r, err := s.Dial(t, from, other); err == nil {
+		if r, err := s.Probe(t, from, other); err == nil {
 			t.Errorf("an address of others was taken: answered by %v", r)
 		}
 	}
@@ -561,8 +524,15 @@ func testWatch(t *testing.T, s *suite) {
 	svc := lb.Service{Front: f, Name: "ns/a", Backends: s.serverAddrs(0)}
 	s.applyServices(t, svc)
 	ctx, cancel := context.WithCancel(t.Context())
-	lost, done := make(chan struct{}, 8), make(chan error, 1)
-	go func() { done <- s.Watch(ctx, func() { lost <- struct{}{} }) }()
+	lost, done := make(chan struct{}, 1), make(chan error, 1)
+	go func() {
+		done <- s.Watch(ctx, func() {
+			select {
+			case lost <- struct{}{}:
+			default:
+			}
+		})
+	}()
 	// Watching begins some time after the call: until then flush again.
 	for seen := false; !seen; {
 		s.Flush(t)
