@@ -155,7 +155,7 @@ func Clean(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	datapath, err := network.ChooseDatapath(network.ProxyAuto)
+	datapath, err := network.ChooseDatapath(network.ProxyUserspace) // the mode that needs least
 	if err != nil {
 		return err
 	}

@@ -67,8 +67,22 @@ func Check(m ProxyMode) error {
 	})
 }
 
+// tryTable makes an empty table of nftables.
+func tryTable() error {
+	c, err := nftables.New()
+	if err != nil {
+		return err
+	}
+	c.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: "try"})
+	return c.Flush()
+}
+
 // tryNATTable makes a table with a chain for address translation.
 func tryNATTable() error {
+	// Without nf_tables a batch gets one reply, and the library would wait for one to each message.
+	if err := tryTable(); err != nil {
+		return err
+	}
 	c, err := nftables.New()
 	if err != nil {
 		return err

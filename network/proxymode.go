@@ -44,20 +44,28 @@ func ChooseDatapath(m ProxyMode) (Datapath, error) {
 	if m == ProxyNftables || m == ProxyIPVS {
 		return Datapath{Proxy: m}, nil
 	}
-	var lacks error
-	if err := ns.Fresh(func() error { lacks = tryNATTable(); return nil }); err != nil {
+	var table, nat error
+	if err := ns.Fresh(func() error { table, nat = tryTable(), tryNATTable(); return nil }); err != nil {
 		return Datapath{}, err
 	}
-	// A machine that is short of something for a moment must not run without its filters.
-	for _, passing := range []error{unix.ENOMEM, unix.ENOBUFS, unix.EMFILE, unix.ENFILE} {
-		if errors.Is(lacks, passing) {
-			return Datapath{}, fmt.Errorf("try nftables: %w", lacks)
-		}
+	return decideDatapath(m, table, nat)
+}
+
+// decideDatapath decides for auto or userspace by the errors of making a plain table of nftables and
+// one that translates addresses. Only a kernel that has no nftables at all runs without filters.
+func decideDatapath(m ProxyMode, table, nat error) (Datapath, error) {
+	switch {
+	// The first two say that there is no nfnetlink, the third that there is no nf_tables behind it.
+	case errors.Is(table, unix.EPROTONOSUPPORT), errors.Is(table, unix.EAFNOSUPPORT), errors.Is(table, unix.EOPNOTSUPP):
+		return Datapath{Proxy: ProxyUserspace, NoNftables: true}, nil
+	case table != nil:
+		return Datapath{}, fmt.Errorf("try nftables: %w", table)
+	case m == ProxyUserspace:
+		return Datapath{Proxy: m}, nil
+	case nat != nil:
+		return Datapath{}, &ErrKernel{What: "address translation in nftables, which Services and pods need", Module: "nft_chain_nat", Err: nat}
 	}
-	if lacks == nil && m != ProxyUserspace {
-		return Datapath{Proxy: ProxyNftables}, nil
-	}
-	return Datapath{Proxy: ProxyUserspace, NoNftables: lacks != nil}, nil
+	return Datapath{Proxy: ProxyNftables}, nil
 }
 
 // Limits returns for users what does not work on the machine, "" if all does.
