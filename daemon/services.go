@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"errors"
+	"net"
 	"net/netip"
 
 	"skein.dev/skein/link/stage"
@@ -14,8 +15,21 @@ import (
 )
 
 // maxForwarded bounds the TCP connections that the daemon forwards in the mode userspace, and as
-// many UDP flows. One more ends the oldest of the address that has most.
+// many UDP flows, for the cluster's own clients and again for all others. One more ends the oldest
+// of the address that has most.
 const maxForwarded = 8192
+
+// boundForwarded returns a bound in which outsiders, who can forge any number of addresses, crowd
+// out only each other.
+func boundForwarded(limit int) func(c net.Conn, inside bool) (leave func()) {
+	pods, others := stage.NewByAddress(limit), stage.New(limit)
+	return func(c net.Conn, inside bool) func() {
+		if inside {
+			return pods.Enter(c)
+		}
+		return others.Enter(c)
+	}
+}
 
 // makeProxyBackend makes what the proxy writes services to. own are the addresses that the peer
 // serves itself.
@@ -27,7 +41,7 @@ func (n *node) makeProxyBackend(own []netip.Addr) (_ proxy.Backend, err error) {
 	case network.ProxyUserspace:
 		n.forwarder, err = userspace.New(userspace.Config{
 			Own: own, Ports: table.Ports, Pods: table.Pods, Services: n.ServiceCIDRs,
-			AdmitConnection: stage.New(maxForwarded).Enter, AdmitFlow: stage.New(maxForwarded).Enter,
+			AdmitConnection: boundForwarded(maxForwarded), AdmitFlow: boundForwarded(maxForwarded),
 		})
 		return n.forwarder, err
 	default:

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -37,5 +38,34 @@ func TestUsersAreToldWhatUserspaceCannotDo(t *testing.T) {
 		if got != step.writes {
 			t.Errorf("start %d writes the condition %q, want %q", i, got, step.writes)
 		}
+	}
+}
+
+// forwardedConn is a connection that notes when it is closed.
+type forwardedConn struct {
+	net.Conn
+	from   string
+	closed bool
+}
+
+func (c *forwardedConn) RemoteAddr() net.Addr { return &net.UDPAddr{IP: net.ParseIP(c.from)} }
+
+func (c *forwardedConn) Close() error {
+	c.closed = true
+	return nil
+}
+
+func TestNeitherOutsidersNorItsNeighborsCrowdOutAPod(t *testing.T) {
+	admit, pod := boundForwarded(3), &forwardedConn{from: "fd00::1"}
+	admit(pod, true)
+	for _, from := range []string{"192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"} {
+		admit(&forwardedConn{from: from}, false)
+	}
+	greedy := []*forwardedConn{{from: "fd00::2"}, {from: "fd00::2"}, {from: "fd00::2"}}
+	for _, c := range greedy {
+		admit(c, true)
+	}
+	if pod.closed || !greedy[0].closed {
+		t.Errorf("closed are the pod's connection: %t, its greedy neighbor's first: %t", pod.closed, greedy[0].closed)
 	}
 }

@@ -16,6 +16,7 @@ import (
 // Stage is safe for concurrent use.
 type Stage struct {
 	limit int
+	bits6 int // how many bits of an IPv6 address tell its source
 
 	mu            sync.Mutex // guards the fields below
 	conns         []heldConn // oldest first
@@ -28,13 +29,24 @@ type heldConn struct {
 }
 
 // New returns a stage that holds at most limit connections.
-func New(limit int) *Stage { return &Stage{limit: limit, countBySource: make(map[netip.Prefix]int)} }
+// An IPv6 network of 64 bits is one source: one machine may take any address in it.
+func New(limit int) *Stage {
+	return &Stage{limit: limit, bits6: 64, countBySource: make(map[netip.Prefix]int)}
+}
+
+// NewByAddress is New for clients that cannot choose their address, such as pods: each
+// IPv6 address is a source of its own.
+func NewByAddress(limit int) *Stage {
+	s := New(limit)
+	s.bits6 = 128
+	return s
+}
 
 // Enter takes c in, and closes another connection if there is no room. leave
 // takes c out again.
 func (s *Stage) Enter(c net.Conn) (leave func()) {
 	s.mu.Lock()
-	p := heldConn{c, sourcePrefix(c.RemoteAddr())}
+	p := heldConn{c, s.sourcePrefix(c.RemoteAddr())}
 	s.conns = append(s.conns, p)
 	s.countBySource[p.source]++
 	var gone net.Conn
@@ -75,10 +87,9 @@ func (s *Stage) removeConnLocked(i int) net.Conn {
 	return p.Conn
 }
 
-// sourcePrefix returns the address that a connection comes from; of IPv6 its network of
-// 64 bits, in which one machine may take any address. All that is neither IPv4 nor
-// IPv6 counts as one source.
-func sourcePrefix(a net.Addr) netip.Prefix {
+// sourcePrefix returns the address that a connection comes from; of IPv6 its first bits.
+// All that is neither IPv4 nor IPv6 counts as one source.
+func (s *Stage) sourcePrefix(a net.Addr) netip.Prefix {
 	if a == nil {
 		return netip.Prefix{}
 	}
@@ -88,7 +99,7 @@ func sourcePrefix(a net.Addr) netip.Prefix {
 	}
 	ip, bits := at.Addr().Unmap().WithZone(""), 32
 	if ip.Is6() {
-		bits = 64
+		bits = s.bits6
 	}
 	source, _ := ip.Prefix(bits) // fails only for more bits than there are
 	return source

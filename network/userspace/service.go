@@ -16,6 +16,8 @@ const maxClients = 1 << 16
 
 // service chooses the backends of one front. It is safe for concurrent use.
 type service struct {
+	release func() // gives back its quota; the Forwarder's lock guards it
+
 	mu       sync.Mutex // guards the fields below
 	spec     lb.Service
 	clients  map[netip.Addr]affinity

@@ -26,11 +26,12 @@ func (s *socket) acceptConnections(ctx context.Context, l *net.TCPListener) {
 			continue
 		}
 		ctx, cancel := context.WithCancel(ctx)
-		leave := s.cfg.AdmitConnection(&cancelOnClose{c, cancel})
+		from, _ := netip.ParseAddrPort(c.RemoteAddr().String()) // one of TCP is such
+		leave := s.cfg.AdmitConnection(&cancelOnClose{c, cancel}, s.isInside(from.Addr()))
 		s.running.Go(func() {
 			defer leave()
 			defer cancel()
-			s.forwardConnection(ctx, c)
+			s.forwardConnection(ctx, c, from.Addr())
 		})
 	}
 }
@@ -48,9 +49,8 @@ func (c *cancelOnClose) Close() error {
 
 // forwardConnection copies between a client and its backend until both have said all. If
 // either fails or ctx ends both are reset, so that none takes a part for the whole.
-func (s *socket) forwardConnection(ctx context.Context, client *net.TCPConn) {
-	from, _ := netip.ParseAddrPort(client.RemoteAddr().String()) // one of TCP is such
-	c, _, _ := s.dialBackend(ctx, from.Addr())                   // the client is told by the reset
+func (s *socket) forwardConnection(ctx context.Context, client *net.TCPConn, source netip.Addr) {
+	c, _, _ := s.dialBackend(ctx, source) // the client is told by the reset
 	backend, ok := c.(*net.TCPConn)
 	if !ok {
 		reset(client)

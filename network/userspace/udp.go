@@ -70,7 +70,7 @@ func (all *flows) findFlow(ctx context.Context, client netip.AddrPort) *flow {
 	}
 	f := &flow{c, client, backend}
 	all.byClient[client] = f
-	leave := all.cfg.AdmitFlow(f)
+	leave := all.cfg.AdmitFlow(f, all.isInside(client.Addr()))
 	all.running.Go(func() {
 		defer leave()
 		all.receiveReplies(f)

@@ -37,8 +37,9 @@ type Config struct {
 	// routing rule.
 	Services []netip.Prefix
 	// AdmitConnection and AdmitFlow bound the TCP connections and the UDP flows: they may close any
-	// that has not left, at any time. nil: there is no bound.
-	AdmitConnection, AdmitFlow func(net.Conn) (leave func())
+	// that has not left, at any time. inside says that the client is a pod or the machine.
+	// nil: there is no bound.
+	AdmitConnection, AdmitFlow func(c net.Conn, inside bool) (leave func())
 	// CheckEvery is how often Watch looks at the machine's addresses, and whether another program
 	// has removed something. Default: 10 s.
 	CheckEvery time.Duration
@@ -57,6 +58,7 @@ type Forwarder struct {
 	annex    annex
 	services map[lb.Front]*service
 	sockets  map[lb.Front]*socket // by their address, which is never the unspecified one
+	quota    quota
 	spawn    func(func(context.Context))
 	stop     context.CancelFunc // ends what spawn has started
 }
@@ -66,12 +68,15 @@ func New(c Config) (*Forwarder, error) {
 	if c.CheckEvery == 0 {
 		c.CheckEvery = 10 * time.Second
 	}
-	for _, admit := range []*func(net.Conn) func(){&c.AdmitConnection, &c.AdmitFlow} {
+	for _, admit := range []*func(net.Conn, bool) func(){&c.AdmitConnection, &c.AdmitFlow} {
 		if *admit == nil {
-			*admit = func(net.Conn) func() { return func() {} }
+			*admit = func(net.Conn, bool) func() { return func() {} }
 		}
 	}
-	f := &Forwarder{cfg: c, annex: annex{machine: c.NetNS, ranges: c.Services}, services: map[lb.Front]*service{}, sockets: map[lb.Front]*socket{}}
+	f := &Forwarder{
+		cfg: c, annex: annex{machine: c.NetNS, ranges: c.Services},
+		services: map[lb.Front]*service{}, sockets: map[lb.Front]*socket{}, quota: quota{},
+	}
 	f.addresses.Store(new([]netip.Addr))
 	return f, nil
 }
@@ -102,7 +107,8 @@ func (f *Forwarder) Forget() {
 }
 
 // Apply makes a change. Services that it cannot have are removed and returned in an
-// *lb.RefusedError: those of SCTP, and those whose port a program of the machine has.
+// *lb.RefusedError: those of SCTP, those whose port a program of the machine has or is that of SSH,
+// and those for which there are too many sockets.
 func (f *Forwarder) Apply(ctx context.Context, ch lb.Change) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -142,15 +148,37 @@ func (f *Forwarder) setLocked(ctx context.Context, s lb.Service) error {
 		return fmt.Errorf("%s is not forwarded in user space", s.Front.Protocol)
 	case s.SendsDatagramsTo(f.cfg.Ports):
 		return errors.New("UDP is not forwarded in user space to a port of the mesh")
+	case isSSH(s.Front) && (s.Front.Addr.IsUnspecified() || f.isMachine(s.Front.Addr)):
+		return errors.New("port 22 of the machine is kept for its SSH server")
 	}
-	if f.services[s.Front] == nil {
-		f.services[s.Front] = &service{}
+	sockets := 1
+	if s.Front.Addr.IsUnspecified() {
+		sockets = max(1, len(f.listAddressesLike(s.Front.Addr)))
 	}
-	f.services[s.Front].update(s)
+	svc := f.services[s.Front]
+	if svc == nil {
+		svc = &service{}
+	} else {
+		svc.release()
+	}
+	release, err := f.quota.reserve(s.Name, sockets)
+	if err != nil {
+		delete(f.services, s.Front)
+		return err
+	}
+	f.services[s.Front], svc.release = svc, release
+	svc.update(s)
 	return f.syncFrontLocked(ctx, s.Front)
 }
 
+// isSSH reports whether the front has the port of SSH. A socket that has it before the machine's
+// server starts would keep that from starting, and the administrator out.
+func isSSH(at lb.Front) bool { return at.Protocol == lb.TCP && at.Port == 22 }
+
 func (f *Forwarder) removeLocked(ctx context.Context, front lb.Front) error {
+	if svc := f.services[front]; svc != nil {
+		svc.release()
+	}
 	delete(f.services, front)
 	return f.syncFrontLocked(ctx, front)
 }
@@ -161,12 +189,15 @@ func (f *Forwarder) syncFrontLocked(ctx context.Context, front lb.Front) error {
 		return f.syncSocketLocked(ctx, front)
 	}
 	var errs []error
-	for _, a := range *f.addresses.Load() {
-		if a.Is4() == front.Addr.Is4() {
-			errs = append(errs, f.syncSocketLocked(ctx, lb.Front{Addr: a, Protocol: front.Protocol, Port: front.Port}))
-		}
+	for _, a := range f.listAddressesLike(front.Addr) {
+		errs = append(errs, f.syncSocketLocked(ctx, lb.Front{Addr: a, Protocol: front.Protocol, Port: front.Port}))
 	}
 	return errors.Join(errs...)
+}
+
+// listAddressesLike returns the machine's addresses of the family of like.
+func (f *Forwarder) listAddressesLike(like netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(*f.addresses.Load()), func(a netip.Addr) bool { return a.Is4() != like.Is4() })
 }
 
 // isMachine reports whether the address is one of the machine's.
@@ -182,7 +213,8 @@ func (f *Forwarder) isInside(a netip.Addr) bool {
 // findServiceLocked returns the service that gets the connections to an address and port, or nil.
 func (f *Forwarder) findServiceLocked(at lb.Front) *service {
 	machine := f.isMachine(at.Addr)
-	if slices.Contains(f.cfg.Own, at.Addr) || machine && slices.Contains(f.cfg.Ports, lb.Port{Protocol: at.Protocol, Number: at.Port}) {
+	reserved := isSSH(at) || slices.Contains(f.cfg.Ports, lb.Port{Protocol: at.Protocol, Number: at.Port})
+	if slices.Contains(f.cfg.Own, at.Addr) || machine && reserved {
 		return nil
 	}
 	if s := f.services[at]; s != nil && (machine || !s.current().Local) {
@@ -260,6 +292,7 @@ func (f *Forwarder) Clean(context.Context) error {
 	f.running.Wait()
 	clear(f.sockets)
 	clear(f.services)
+	clear(f.quota)
 	f.checked, f.spawn, f.stop = false, nil, nil
 	f.annex.close()
 	return CleanUp(f.cfg.NetNS)

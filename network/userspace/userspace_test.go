@@ -5,10 +5,12 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -84,6 +86,8 @@ func TestWhatCannotBeForwardedIsRefusedByName(t *testing.T) {
 	err := b.Apply(t.Context(), lb.Change{Set: []lb.Service{
 		{Name: "sctp", Front: lb.Front{Addr: m.VIP, Protocol: lb.SCTP, Port: 80}, Backends: to},
 		{Name: "taken", Front: tcpFront(program.Addr(), program.Port()), Backends: to},
+		{Name: "ssh", Front: tcpFront(m.Address(lbtest.Host), 22), Backends: to},
+		{Name: "ssh everywhere", Front: tcpFront(program.Addr(), 22), Backends: to},
 		{Name: "good", Front: tcpFront(m.VIP, 80), Backends: to},
 		{Name: "tunnel", Front: lb.Front{Addr: m.VIP, Protocol: lb.UDP, Port: 80}, Backends: []netip.AddrPort{netip.AddrPortFrom(m.Address(lbtest.Client), 8472)}},
 	}})
@@ -93,12 +97,42 @@ func TestWhatCannotBeForwardedIsRefusedByName(t *testing.T) {
 			names = append(names, r.Name)
 		}
 	}
-	if want := []string{"sctp", "taken", "tunnel"}; !slices.Equal(names, want) {
+	if want := []string{"sctp", "taken", "ssh", "ssh everywhere", "tunnel"}; !slices.Equal(names, want) {
 		t.Errorf("refused are %v (%v), want %v", names, err, want)
 	}
 	if fronts, err := b.Fronts(t.Context()); err != nil || len(fronts) != 1 {
 		t.Errorf("fronts: %v, %v; want the good one", fronts, err)
 	}
+}
+
+func TestSocketsAreBoundedForEachServiceAndNamespaceAndInAll(t *testing.T) {
+	m := lbtest.NewMachine(t, false, adapter(func(c *userspace.Config) { c.Services = []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")} }))
+	b, port := m.Open(t), uint16(0)
+	// Without backends they count, and cost the test no sockets.
+	expectRefused := func(want, ports int, names ...string) {
+		t.Helper()
+		var ch lb.Change
+		for _, name := range names {
+			for i := range ports {
+				port++
+				ch.Set = append(ch.Set, lb.Service{Name: fmt.Sprintf("%s:%d", name, i), Front: tcpFront(m.VIP, port)})
+			}
+		}
+		for range 2 { // a front that is written again counts once
+			refused := &lb.RefusedError{}
+			if err := b.Apply(t.Context(), ch); err != nil && !errors.As(err, &refused) || len(refused.Services) != want {
+				t.Fatalf("%v: got %v, want %d refused", names, err, want)
+			}
+		}
+	}
+	expectRefused(6, 1030, "a/1")
+	expectRefused(1024, 1024, "a/2", "a/3", "a/4", "a/5")
+	expectRefused(0, 1024, "b/1", "b/2", "b/3", "b/4")
+	expectRefused(2, 2, "c/1")
+	if err := b.Apply(t.Context(), lb.Change{Remove: []lb.Front{tcpFront(m.VIP, 1)}}); err != nil {
+		t.Fatal(err)
+	}
+	expectRefused(1, 2, "c/1")
 }
 
 func TestMuchArrivesWholeAndEachSideEndsByItself(t *testing.T) {
@@ -131,7 +165,10 @@ func TestMuchArrivesWholeAndEachSideEndsByItself(t *testing.T) {
 
 func TestWhatTheBoundClosesEnds(t *testing.T) {
 	admitted, left := make(chan net.Conn, 1), make(chan struct{}, 1)
-	admit := func(c net.Conn) func() {
+	admit := func(c net.Conn, inside bool) func() {
+		if outside := strings.HasPrefix(c.RemoteAddr().String(), "10.9.1.2:"); inside == outside {
+			t.Errorf("%s is inside: %t", c.RemoteAddr(), inside)
+		}
 		admitted <- c
 		return func() { left <- struct{}{} }
 	}
@@ -139,22 +176,24 @@ func TestWhatTheBoundClosesEnds(t *testing.T) {
 	fronts := []lb.Front{tcpFront(m.VIP, 80), {Addr: m.VIP, Protocol: lb.UDP, Port: 80}}
 	lbtest.Lead(t, m.Open(t), m.Server(0), fronts...)
 	for _, f := range fronts {
-		if _, err := m.Dial(t, lbtest.Client, f); err != nil {
-			t.Fatal(err)
+		for _, from := range []lbtest.From{lbtest.Client, 1} {
+			if _, err := m.Dial(t, from, f); err != nil {
+				t.Fatal(err)
+			}
+			c := <-admitted
+			if got := netip.MustParseAddrPort(c.RemoteAddr().String()).Addr(); got != m.Address(from) {
+				t.Errorf("%s counts for %s, not for its client", f, got)
+			}
+			c.Close()
+			<-left
 		}
-		c := <-admitted
-		if got := netip.MustParseAddrPort(c.RemoteAddr().String()).Addr(); got != m.Address(lbtest.Client) {
-			t.Errorf("%s counts for %s, not for its client", f, got)
-		}
-		c.Close()
-		<-left
 	}
 }
 
 func TestAServiceThatIsItsOwnBackendMakesNoLoop(t *testing.T) {
 	var count atomic.Int32
 	m := lbtest.NewMachine(t, false, adapter(func(c *userspace.Config) {
-		c.AdmitConnection = func(c net.Conn) func() {
+		c.AdmitConnection = func(c net.Conn, _ bool) func() {
 			if count.Add(1) > 2 {
 				t.Error("the forwarder has connected to itself")
 				c.Close()
@@ -175,7 +214,7 @@ func TestAServiceThatIsItsOwnBackendMakesNoLoop(t *testing.T) {
 func TestPortsFollowTheAddressesOfTheMachine(t *testing.T) {
 	m := lbtest.NewMachine(t, false, adapter(nil))
 	b, later := m.Open(t), netip.MustParseAddr("192.0.2.9")
-	lbtest.Lead(t, b, m.Server(0), tcpFront(netip.IPv4Unspecified(), 30080))
+	lbtest.Lead(t, b, m.Server(0), tcpFront(netip.IPv4Unspecified(), 30080), tcpFront(later, 22))
 	if got := b.(*userspace.Forwarder).OpenPorts(); !slices.Contains(got, lb.Port{Protocol: lb.TCP, Number: 30080}) {
 		t.Errorf("open are %v", got)
 	}
@@ -196,4 +235,5 @@ func TestPortsFollowTheAddressesOfTheMachine(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Errorf("watch ended with %v", err)
 	}
+	m.Serve(t, lbtest.Host, netip.AddrPortFrom(netip.IPv4Unspecified(), 22)) // an SSH server can still start
 }
