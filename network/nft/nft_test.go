@@ -155,8 +155,10 @@ func TestWhatTheKernelRefusesKeepsNobodyElseOut(t *testing.T) {
 		t.Fatalf("got %v, want %s refused alone", err, all[4].Name)
 	}
 	for i, s := range all {
-		r, err := w.Dial(t, lbtest.Client, s.Front)
-		if i != 4 && (err != nil || r.Server != s.Backends[0]) {
+		if i == 4 {
+			continue
+		}
+		if r, err := w.Dial(t, lbtest.Client, s.Front); err != nil || r.Server != s.Backends[0] {
 			t.Errorf("%s: got %v, %v", s.Name, r, err)
 		}
 	}

@@ -57,7 +57,7 @@ func adapter(adjust func(*userspace.Config)) lbtest.Adapter {
 			}
 			return nil
 		},
-		Limits: lbtest.Limits{HidesClients: true, EndsWithProcess: true},
+		Limits: lbtest.Limits{HidesClients: true, EndsWithProcess: true, SocketPerFront: true},
 	}
 }
 

@@ -32,6 +32,7 @@ type Backend interface {
 type Limits struct {
 	HidesClients    bool // backends see an address of the machine
 	EndsWithProcess bool // after a restart there are no fronts
+	SocketPerFront  bool // it has no transactions to overflow, and a thousand fronts are slow: it gets 100
 }
 
 // suite is a run of the tests in one World.
@@ -310,12 +311,16 @@ func testRestart(t *testing.T, s *suite) {
 func testManyServices(t *testing.T, s *suite) {
 	t.Helper()
 	var all []lb.Service
-	for i := range 1200 {
+	count := 1200
+	if s.SocketPerFront {
+		count = 100
+	}
+	for i := range count {
 		all = append(all, lb.Service{Front: s.frontOn(lb.TCP, uint16(1000+i)), Name: fmt.Sprintf("ns/s%d", i), Backends: s.serverAddrs(i%Servers, (i+1)%Servers)})
 	}
 	s.applyServices(t, all...)
 	s.countArrivals(t, 3, Client, all[0].Front)
-	s.countArrivals(t, 3, Client, all[1199].Front)
+	s.countArrivals(t, 3, Client, all[count-1].Front)
 	// A service with as many backends must be accepted, and must work once it
 	// has few again.
 	var crowd []netip.AddrPort
