@@ -149,7 +149,7 @@ func (m *membership) publishRecords(ctx context.Context) bool {
 		}
 		hosts = append(hosts, network.Peer{
 			Name: name, Addresses: currentAddresses(p, seen[id]), PodCIDRs: parseValidPrefixes(p.Spec.PodCIDRs),
-			MTU: int(p.Spec.MTU), WireGuardKey: p.Spec.WireGuardKey,
+			MTU: int(p.Spec.MTU), WireGuardKey: p.Spec.WireGuardKey, Worker: worker,
 		})
 	}
 	if _, ok := fingerprints[m.store.ServerID()]; ok {

@@ -14,6 +14,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/link/presence"
 	"skein.dev/skein/network"
 )
@@ -25,7 +26,7 @@ func (n *node) makeNetwork() (err error) {
 		Peer: n.record.Name, Peers: n.feed, Addresses: n.Addresses, ClusterCIDRs: n.ClusterCIDRs, Local: n.record.Settings.dnsAddresses(),
 		Overlay: network.Overlay(n.Overlay), ReportMTU: func(mtu int) { n.uplink.change(func(u *presence.Uplink) { u.MTU = int32(mtu) }) },
 		CNI:             &network.CNIConfig{Dir: n.engine.CNIConfDir(), Ranges: n.record.PodCIDRs, DataDir: filepath.Join(n.DataDir, networkDir)},
-		ReplicaVerified: n.replicaVerified, Log: n.log.With("component", "network"), Datapath: n.datapath,
+		ReplicaVerified: n.replicaVerified, Log: n.log.With("component", "network"), Datapath: n.datapath, ServiceCIDRs: n.ServiceCIDRs,
 	}
 	if c.Overlay == network.OverlayWireGuard {
 		if c.WireGuardKey, err = network.EnsureWireGuardKey(filepath.Join(n.DataDir, wireGuardKeyFile)); err != nil {
@@ -135,21 +136,41 @@ func isUplinkRefused(err error) bool { return apierrors.IsInvalid(err) || errors
 // keepUplink records each uplink that the worker tells of, until ctx ends. All full peers
 // do; one is the first.
 func (s *workerServer) keepUplink(ctx context.Context, worker *v1alpha1.Peer, told <-chan presence.Uplink) {
-	var u presence.Uplink
-	var again <-chan time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case u = <-told:
-		case <-again:
-		}
-		again = nil
-		switch err := recordUplink(ctx, s.peers, member.Name(worker.Name), member.ServerID(worker.Spec.ServerID), u); {
-		case isUplinkRefused(err):
+	warned := false
+	paceUplinks(ctx, told, func(u presence.Uplink) (done bool) {
+		err := recordUplink(ctx, s.peers, member.Name(worker.Name), member.ServerID(worker.Spec.ServerID), u)
+		if isUplinkRefused(err) && !warned {
+			warned = true
 			s.log.WarnContext(ctx, "what a worker says of its uplink is refused", "worker", worker.Name, "err", err)
-		case err != nil:
-			again = time.After(time.Second)
+		}
+		return err == nil || isUplinkRefused(err)
+	})
+}
+
+// paceUplinks calls record with the latest uplink, each second until that is done, and so
+// on until ctx ends. The pause before the next uplink doubles up to a minute: each may cost
+// a write, and a reconcile on every machine.
+func paceUplinks(ctx context.Context, told <-chan presence.Uplink, record func(presence.Uplink) (done bool)) {
+	for pause := time.Second; ; pause = min(2*pause, time.Minute) {
+		var u presence.Uplink
+		for u == (presence.Uplink{}) {
+			select {
+			case <-ctx.Done():
+				return
+			case u = <-told:
+			}
+		}
+		for !record(u) {
+			if sleep.For(ctx, time.Second) != nil {
+				return
+			}
+			select {
+			case u = <-told:
+			default:
+			}
+		}
+		if sleep.For(ctx, pause) != nil {
+			return
 		}
 	}
 }

@@ -1,10 +1,13 @@
 package daemon
 
 import (
+	"context"
 	"encoding/base64"
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -67,4 +70,27 @@ func TestAJoinerWithoutWireGuardIsToldBeforeItIsAdmitted(t *testing.T) {
 	if err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(strings.Join(hint.Of(err), ""), "modprobe wireguard") {
 		t.Errorf("got %v with the hints %q", err, hint.Of(err))
 	}
+}
+
+func TestAWorkerThatKeepsChangingItsUplinkIsRecordedOnceAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour+2*time.Minute)
+		defer cancel()
+		told, last := make(chan presence.Uplink, 1), presence.Uplink{MTU: 1280}
+		go func() {
+			for range 3600 {
+				last.MTU++
+				putLatest(told, last)
+				time.Sleep(time.Second)
+			}
+		}()
+		calls, recorded := 0, presence.Uplink{}
+		paceUplinks(ctx, told, func(u presence.Uplink) bool {
+			calls, recorded = calls+1, u
+			return calls > 3 // there is no quorum at first
+		})
+		if want := int32(1280 + 3600); calls > 70 || recorded.MTU != want {
+			t.Errorf("%d attempts in an hour, the last with MTU %d; want at most 70, and %d", calls, recorded.MTU, want)
+		}
+	})
 }

@@ -1,7 +1,6 @@
 package network
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,7 +9,9 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/fsnotify/fsnotify"
 
@@ -72,19 +73,20 @@ func (n *Network) syncCNIConfigLocked(ctx context.Context, mtu int) error {
 	if c == nil {
 		return nil
 	}
-	other, err := findForeignConfig(c.Dir)
+	other, err := c.findForeignConfig()
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoCNIConfig, err)
 	}
 	switch {
 	case other == n.other:
 	case other != "" && n.cfg.Overlay == OverlayWireGuard:
-		n.log.WarnContext(ctx, "another network connects the pods, and skein no longer encrypts what they say", "file", other)
+		n.log.WarnContext(ctx, "another network connects new pods, and skein does not encrypt what they say; delete those that run", "file", other)
 	case other != "":
 		n.log.InfoContext(ctx, "another network connects the pods; delete those that run, so that it has them too", "file", other)
 	default:
 		n.log.InfoContext(ctx, "the other network has gone; delete the pods that it has connected", "file", n.other)
 	}
+	n.hasYielded.Store(other != "")
 	if n.other = other; other != "" {
 		err = RemoveCNIConfig(c.Dir)
 	} else {
@@ -96,33 +98,54 @@ func (n *Network) syncCNIConfigLocked(ctx context.Context, mtu int) error {
 	return nil
 }
 
-// writeConflist replaces the configuration file atomically, and only if it changes.
+// writeConflist replaces the configuration file atomically, and only if our plugin's entry
+// changes.
 func (c CNIConfig) writeConflist(netns string, mtu int) error {
 	if len(c.Ranges) == 0 {
 		return errors.New("write network configuration: no pod CIDRs")
 	}
-	want, err := c.renderConflist(mtu)
+	own, err := c.renderPlugin(mtu)
 	if err != nil {
 		return err
 	}
 	path := filepath.Join(c.Dir, conflistName)
-	have, err := os.ReadFile(path)
-	if err == nil && bytes.Equal(have, want) {
+	have, readErr := os.ReadFile(path)
+	list, changed := mergePlugin(have, own)
+	if !changed {
 		return nil
 	}
-	if errors.Is(err, fs.ErrNotExist) { // the runtime has told another plugin of our pods that have ended since
+	want, err := json.MarshalIndent(list, "", "  ")
+	if err != nil {
+		return fmt.Errorf("encode network configuration: %w", err)
+	}
+	if errors.Is(readErr, fs.ErrNotExist) { // the runtime has told another plugin of our pods that have ended since
 		if err := ns.Do(netns, func() error { return cni.ReleaseUnlinked(c.DataDir) }); err != nil {
 			return err
 		}
 	}
-	if err := errors.Join(os.MkdirAll(c.Dir, 0o755), atomicfile.Write(path, want, 0o600)); err != nil {
+	if err := errors.Join(os.MkdirAll(c.Dir, 0o755), atomicfile.Write(path, append(want, '\n'), 0o600)); err != nil {
 		return fmt.Errorf("write network configuration: %w", err)
 	}
 	return nil
 }
 
-// renderConflist returns the configuration file.
-func (c CNIConfig) renderConflist(mtu int) ([]byte, error) {
+// mergePlugin returns the configuration in file with own as our plugin's entry. The rest
+// stays: chained plugins, as Istio's and Linkerd's, add themselves to the file.
+func mergePlugin(file []byte, own map[string]any) (list map[string]any, changed bool) {
+	if json.Unmarshal(file, &list) == nil {
+		plugins, _ := list["plugins"].([]any)
+		for i, p := range plugins {
+			if have, _ := p.(map[string]any); have["type"] == own["type"] {
+				plugins[i] = own
+				return list, !reflect.DeepEqual(have, own)
+			}
+		}
+	}
+	return map[string]any{"cniVersion": "1.1.0", "name": "skein", "plugins": []any{own}}, true
+}
+
+// renderPlugin returns our plugin's entry, as package json decodes it.
+func (c CNIConfig) renderPlugin(mtu int) (map[string]any, error) {
 	plugin := cni.Conf{Ranges: c.Ranges, DataDir: c.DataDir, MTU: mtu}
 	plugin.Type, plugin.Capabilities = c.Type, map[string]bool{"bandwidth": true}
 	if plugin.Type == "" {
@@ -139,13 +162,7 @@ func (c CNIConfig) renderConflist(mtu int) ([]byte, error) {
 	}
 	delete(fields, "ipam")
 	delete(fields, "dns")
-	out, err := json.MarshalIndent(map[string]any{
-		"cniVersion": "1.1.0", "name": "skein", "plugins": []any{fields},
-	}, "", "  ")
-	if err != nil {
-		return nil, fmt.Errorf("encode network configuration: %w", err)
-	}
-	return append(out, '\n'), nil
+	return fields, nil
 }
 
 // RemoveCNIConfig removes what a [Network] has written to dir.
@@ -156,17 +173,52 @@ func RemoveCNIConfig(dir string) error {
 	return nil
 }
 
-// findForeignConfig returns the name of the first configuration file that is not ours.
-func findForeignConfig(dir string) (string, error) {
-	es, err := os.ReadDir(dir)
+// findForeignConfig returns the name of the first configuration of another pod network.
+func (c CNIConfig) findForeignConfig() (string, error) {
+	es, err := os.ReadDir(c.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("list network configurations: %w", err)
 	}
 	for _, e := range es {
 		known := slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(e.Name()))
-		if known && !e.IsDir() && e.Name() != conflistName {
+		if !known || e.Name() == conflistName {
+			continue
+		}
+		// What cannot be read is no network for the runtime either.
+		if file, err := os.ReadFile(filepath.Join(c.Dir, e.Name())); err == nil && c.isOtherPodNetwork(e.Name(), file) {
 			return e.Name(), nil
 		}
 	}
 	return "", nil
+}
+
+// isOtherPodNetwork reports whether a configuration is meant to connect pods in place of
+// ours. Those are not that lead to our plugin, and those that podman and nerdctl keep for
+// their own containers, unless the runtime, which takes the first by name, would use them.
+func (c CNIConfig) isOtherPodNetwork(name string, file []byte) bool {
+	type plugin struct {
+		Type    string `json:"type"`
+		Bridge  string `json:"bridge"`
+		DataDir string `json:"dataDir"`
+	}
+	var conf struct {
+		plugin
+
+		Plugins   []plugin `json:"plugins"`
+		NerdctlID string   `json:"nerdctlID"`
+	}
+	if !json.Valid(file) {
+		return false // it is still being written
+	}
+	_ = json.Unmarshal(file, &conf) // a field of another type stays empty
+	first := conf.plugin
+	if len(conf.Plugins) > 0 {
+		first = conf.Plugins[0]
+	}
+	if strings.HasPrefix(first.Type, "multus") || first.DataDir == c.DataDir {
+		return false
+	}
+	ofContainers := conf.NerdctlID != "" || strings.HasPrefix(name, "nerdctl-") ||
+		strings.Contains(name, "podman") || strings.HasPrefix(first.Bridge, "cni-podman")
+	return !ofContainers || name < conflistName
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/google/nftables"
+	"github.com/vishvananda/netlink"
 
 	"skein.dev/skein/network"
 	"skein.dev/skein/network/cni"
@@ -96,7 +97,21 @@ func TestAnotherNetworkHasThePodsAloneWhileItsConfigurationIsThere(t *testing.T)
 	if err := os.WriteFile(foreign, []byte("{}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "all of ours goes", func() error {
+	eventually(t, "our configuration goes", func() error {
+		if _, err := os.Stat(conflistPath(c)); err == nil {
+			return errors.New("it is there")
+		}
+		return nil
+	})
+	if err := a.net.Reconcile(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	speakThrough(t, a, b, network.VXLANLink) // the pod that runs is not cut off
+	if now := a.listTables(t); len(now) != len(ours) {
+		t.Errorf("tables %v while a pod of ours runs, want %v", now, ours)
+	}
+	a.Do(t, func() error { return netlink.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "skp0"}}) })
+	eventually(t, "with the last pod all of ours goes", func() error {
 		_, err := os.Stat(conflistPath(c))
 		routes, tables := a.routes(t), a.listTables(t)
 		if err == nil || strings.Contains(routes, "10.244.1.0/24") || strings.Contains(routes, "10.244.2.") ||
@@ -105,7 +120,7 @@ func TestAnotherNetworkHasThePodsAloneWhileItsConfigurationIsThere(t *testing.T)
 		}
 		return nil
 	})
-	reaches(t, a.pod, a.NS, "10.96.0.10", a.podAddr()) // the cluster DNS stays
+	reaches(t, a.NS, a.NS, "10.96.0.10", "10.96.0.10") // the cluster DNS stays
 
 	ended := cni.Owner{Container: "ended", Interface: "eth0"} // the runtime has told the other plugin
 	countOwned := func(allocate bool) int {
@@ -129,12 +144,42 @@ func TestAnotherNetworkHasThePodsAloneWhileItsConfigurationIsThere(t *testing.T)
 	if err := os.Remove(foreign); err != nil {
 		t.Fatal(err)
 	}
-	speakThrough(t, a, b, network.VXLANLink)
+	reaches(t, a.NS, b.pod, b.podAddr(), "10.244.1.1")
 	podsGetMTU(t, c, 1450)
 	if now := a.listTables(t); len(now) != len(ours) {
 		t.Errorf("tables %v, want %v again", now, ours)
 	}
 	if n := countOwned(false); n > 0 {
 		t.Errorf("a pod that has ended meanwhile keeps %d addresses", n)
+	}
+}
+
+func TestAChainedPluginStaysInOurConfiguration(t *testing.T) {
+	_, all, feed := newLAN(t, families{v4: true}, 1)
+	a, c := all[0], all[0].newCNIConfig(t)
+	n, err := network.New(network.Config{Peer: a.Name, NetNS: a.Path, Peers: feed, CNI: c})
+	if err != nil {
+		t.Fatal(err)
+	}
+	reconciled := func() string {
+		t.Helper()
+		err := n.Reconcile(t.Context())
+		file, readErr := os.ReadFile(conflistPath(c))
+		if err := errors.Join(err, readErr); err != nil {
+			t.Fatal(err)
+		}
+		return string(file)
+	}
+	file := reconciled()
+	chained := file[:strings.LastIndex(file, "]")] + `,{"type":"istio-cni"}]}`
+	if err := os.WriteFile(conflistPath(c), []byte(chained), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got := reconciled(); got != chained {
+		t.Errorf("the file was written again:\n%s", got)
+	}
+	setMTU(t, a.NS, "eth0", 1400)
+	if got := reconciled(); !strings.Contains(got, "istio-cni") || !strings.Contains(got, `"mtu": 1350`) {
+		t.Errorf("want the new MTU and the chained plugin:\n%s", got)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/mdlayher/netlink"
@@ -16,7 +17,8 @@ import (
 )
 
 // events wakes Run when links, addresses or routes change that concern the pod
-// network. Pods that start or end do not wake it.
+// network. Pods that start or end do not wake it, unless another network waits for
+// the last of ours to end.
 type events struct {
 	wake chan struct{} // capacity 1
 	done sync.WaitGroup
@@ -71,7 +73,7 @@ func (n *Network) subscribeNetlink(ctx context.Context) (*events, error) {
 				return
 			}
 			// ENOBUFS means that events were lost: reconcile in any case.
-			if err != nil || concernsNetwork(msgs) {
+			if err != nil || concernsNetwork(msgs) || n.hasYielded.Load() && slices.ContainsFunc(msgs, isLinkDeletion) {
 				e.requestReconcile()
 			}
 		}
@@ -86,6 +88,8 @@ func (n *Network) subscribeNetlink(ctx context.Context) (*events, error) {
 	})
 	return e, nil
 }
+
+func isLinkDeletion(m netlink.Message) bool { return m.Header.Type == unix.RTM_DELLINK }
 
 // concernsNetwork reports whether a message is about more than a single pod.
 func concernsNetwork(msgs []netlink.Message) bool {

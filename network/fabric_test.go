@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -221,4 +222,21 @@ func TestOnlyPeersSpeakIntoTheOverlay(t *testing.T) {
 		return
 	}
 	t.Fatal("not even a peer was heard: the test proves nothing")
+}
+
+func TestTheTunnelsPortIsFilteredAlsoWithoutAQuorum(t *testing.T) {
+	_, all, feed := newLAN(t, families{v4: true}, 2)
+	a := all[0]
+	n, err := network.New(network.Config{
+		Peer: a.Name, NetNS: a.Path, Peers: feed, Overlay: network.OverlayAlways, ReplicaVerified: func() bool { return false },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Reconcile(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if tables := a.listTables(t); !hasLink(a, network.VXLANLink) || !slices.Contains(tables, "skein-overlay") {
+		t.Errorf("want the tunnel and its filter; tables: %v", tables)
+	}
 }

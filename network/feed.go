@@ -11,6 +11,8 @@ import (
 // Peer is a peer as the pod network needs it.
 type Peer struct {
 	Name member.Name
+	// Worker says that it is no full peer.
+	Worker bool
 	// Addresses of the machine, the preferred one first.
 	Addresses []netip.Addr
 	// PodCIDRs are the ranges of the peer's pods.
@@ -54,7 +56,7 @@ func (f *Feed) Set(peers []Peer) {
 }
 
 func samePeer(a, b Peer) bool {
-	return a.Name == b.Name && a.MTU == b.MTU && a.WireGuardKey == b.WireGuardKey &&
+	return a.Name == b.Name && a.Worker == b.Worker && a.MTU == b.MTU && a.WireGuardKey == b.WireGuardKey &&
 		slices.Equal(a.Addresses, b.Addresses) && slices.Equal(a.PodCIDRs, b.PodCIDRs)
 }
 

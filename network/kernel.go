@@ -328,14 +328,14 @@ func (k *kernel) ownRoutes() ([]netlink.Route, error) {
 	return all, nil
 }
 
-// listTunneled returns the ranges that are routed through a tunnel now: only such
-// routes have a preferred source.
-func (k *kernel) listTunneled() (map[netip.Prefix]bool, error) {
+// listRouted returns the destinations of our routes, and for each whether it is routed
+// through a tunnel: only such routes have a preferred source.
+func (k *kernel) listRouted() (map[netip.Prefix]bool, error) {
 	have, err := k.ownRoutes()
 	out := map[netip.Prefix]bool{}
 	for _, h := range have {
-		if dst, ok := prefixOf(h.Dst); ok && h.Src != nil {
-			out[dst] = true
+		if dst, ok := prefixOf(h.Dst); ok {
+			out[dst] = h.Src != nil
 		}
 	}
 	return out, err

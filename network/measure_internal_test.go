@@ -1,6 +1,8 @@
 package network
 
 import (
+	"log/slog"
+	"net/netip"
 	"testing"
 	"time"
 )
@@ -75,5 +77,28 @@ func TestPeersThatHearProbesAndNoRepliesComeToRest(t *testing.T) {
 	}
 	if most := 70 * 2 * 2 * maxProbes; probes > most {
 		t.Errorf("%d probes in an hour, want at most %d", probes, most)
+	}
+}
+
+func TestOnlyTheFirstReplyToAProbeOfThatPathAndWayCounts(t *testing.T) {
+	const lan, tunnel = 2, 9
+	victim, forger := netip.MustParseAddr("10.244.2.0"), netip.MustParseAddr("10.244.3.0")
+	p := newProber(Config{Recheck: time.Minute, Log: slog.New(slog.DiscardHandler)})
+	p.setPaths(map[directPath]pathState{{to: victim}: {hasTunnel: true}, {to: forger}: {hasTunnel: true}}, []link{{index: lan}})
+	p.advanceAll(func() {})
+	m := p.paths[victim]
+	for _, c := range []struct {
+		rule, token string
+		want        int
+	}{
+		{"the token of another path", p.paths[forger].tokens[false], 0},
+		{"that of the other way", m.tokens[true], 0},
+		{"its own", m.tokens[false], 1},
+		{"the same again", m.tokens[false], 1},
+	} {
+		p.noteEcho(t.Context(), echo{isReply: true, from: victim.Next(), link: tunnel, data: append([]byte{probeOfOwnAccord}, c.token...)}, func() {})
+		if m.tunnelReplies != c.want {
+			t.Errorf("%s: %d replies count, want %d", c.rule, m.tunnelReplies, c.want)
+		}
 	}
 }

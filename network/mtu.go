@@ -18,6 +18,19 @@ const (
 	wireGuardOverhead = 40 + 8 + 32
 )
 
+// listUsedAddresses returns the machine's addresses by which pods' packets may travel:
+// those of the pods' families, and the end of the tunnel.
+func listUsedAddresses(f facts) []netip.Addr {
+	ranges := slices.Clone(f.cluster)
+	for _, p := range f.peers {
+		ranges = append(ranges, p.PodCIDRs...)
+	}
+	vtep := findAddress(Peer{Addresses: f.own}, tunnelsUseIPv4(f))
+	return slices.DeleteFunc(slices.Clone(f.own), func(a netip.Addr) bool {
+		return a != vtep && !slices.ContainsFunc(ranges, func(c netip.Prefix) bool { return c.Addr().Is4() == a.Is4() })
+	})
+}
+
 // findLinkMTU returns the least MTU of the interfaces with one of the addresses; 0 if
 // there is none.
 func findLinkMTU(links []link, addresses []netip.Addr) int {

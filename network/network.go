@@ -17,6 +17,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"skein.dev/skein/api/member"
@@ -58,6 +59,9 @@ type Config struct {
 	// ClusterCIDRs are the ranges that peers' ranges are cut from; traffic
 	// between them keeps its source address.
 	ClusterCIDRs []netip.Prefix
+	// ServiceCIDRs are the ranges of Services. With OverlayWireGuard no other machine
+	// reaches them in plain text.
+	ServiceCIDRs []netip.Prefix
 	// Local are addresses that this peer serves itself, such as the cluster's
 	// DNS. A dummy interface has them.
 	Local []netip.Addr
@@ -72,8 +76,8 @@ type Config struct {
 	// network identifier (default 83).
 	VXLANPort, VNI int
 	// CNI says how the container runtime is told of the pod network; nil: it is not.
-	// For as long as another network's configuration is in its directory, only Local
-	// is kept in the kernel.
+	// While another network's configuration is in its directory and none of our pods
+	// is left, only Local is kept in the kernel.
 	CNI *CNIConfig
 	// ReportMTU is called with the MTU of the machine's link, at first and when that
 	// has changed. It must not block, and may be nil.
@@ -95,11 +99,14 @@ type Network struct {
 	cfg    Config
 	log    *slog.Logger
 	prober *prober
+	// hasYielded says that other is set, to those who cannot wait for mu.
+	hasYielded atomic.Bool
 
 	mu        sync.Mutex // held while the kernel is reconciled; guards the fields below
 	wireGuard wireGuard
-	linkMTU   int    // as last seen; 0: never
-	other     string // the configuration of the network that has the pods; "": none
+	linkMTU   int           // as last seen; 0: never
+	other     string        // the configuration of the network that has the pods; "": none
+	unrouted  []member.Name // as last logged
 }
 
 // New checks the configuration; it touches nothing.
@@ -217,8 +224,19 @@ func (n *Network) Reconcile(ctx context.Context) error {
 	mayDelete := n.cfg.ReplicaVerified() && len(p.self.PodCIDRs) > 0
 	cniErr := n.syncCNIConfigLocked(ctx, p.mtu)
 	if n.other != "" {
-		p, mayDelete = plan{}, true // that does not depend on the list
+		pods, err := k.listPodLinks()
+		if err != nil {
+			return errors.Join(cniErr, err)
+		}
+		if len(pods) == 0 {
+			p, mayDelete = plan{}, true // that does not depend on the list
+		}
 	}
+	if len(p.unrouted) > 0 && !slices.Equal(p.unrouted, n.unrouted) {
+		n.log.WarnContext(ctx, "no route leads to pods of some peers: they or this one have no address of the tunnel's family",
+			"peers", p.unrouted, "ipv4", tunnelsUseIPv4(f))
+	}
+	n.unrouted = p.unrouted
 	errs := []error{
 		cniErr,
 		k.syncPlaintextFilter(p, mayDelete),
@@ -251,12 +269,12 @@ func (n *Network) gatherFactsLocked(k *kernel) (f facts, err error) {
 	if i := slices.IndexFunc(f.peers, func(p Peer) bool { return p.Name == f.name }); i >= 0 && len(f.own) == 0 {
 		f.own = f.peers[i].Addresses
 	}
-	if mtu := findLinkMTU(f.links, f.own); mtu != 0 && mtu != n.linkMTU {
+	if mtu := findLinkMTU(f.links, listUsedAddresses(f)); mtu != 0 && mtu != n.linkMTU {
 		n.linkMTU = mtu
 		n.cfg.ReportMTU(mtu)
 	}
 	f.mtu = cmp.Or(n.linkMTU, ethernetMTU)
-	f.tunneled, err = k.listTunneled()
+	f.routed, err = k.listRouted()
 	return f, err
 }
 

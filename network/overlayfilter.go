@@ -18,8 +18,8 @@ import (
 const overlayTable = "skein-overlay"
 
 // syncOverlayFilter accepts packets to the overlay's port only from peers'
-// machines. Nothing changes while mayDelete is false, because the list of peers
-// may not be complete.
+// machines. While mayDelete is false the list of peers may not be complete: a
+// table that exists stays as it is, and one that is missing is written.
 func (k *kernel) syncOverlayFilter(p plan, peers []Peer, mayDelete bool) error {
 	var machines []netip.Prefix
 	if len(p.tunnels) > 0 {
@@ -28,9 +28,6 @@ func (k *kernel) syncOverlayFilter(p plan, peers []Peer, mayDelete bool) error {
 				machines = append(machines, hostPrefix(a))
 			}
 		}
-	}
-	if !mayDelete {
-		return nil
 	}
 	return k.syncPrefixTables(overlayTable, mergePrefixes(machines), mayDelete, k.writeOverlayFilter)
 }

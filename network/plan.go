@@ -71,6 +71,7 @@ type plan struct {
 	mtu      int                      // of pods and of the tunnel, which any pod may come to need
 	self     Peer
 	podCIDRs []netip.Prefix // of the whole cluster: not masqueraded between each other
+	unrouted []member.Name  // peers to some of whose pods no route leads, though one should
 
 	encrypted      bool // the tunnel is WireGuard
 	wireGuardPeers []wireGuardPeer
@@ -86,9 +87,9 @@ type facts struct {
 	overlay Overlay
 	cluster []netip.Prefix
 	// measured has the paths that this process has measured. The others stay as an
-	// earlier one has left them: tunneled are the ranges that it routes through the tunnel.
+	// earlier one has left them: routed has our routes, true for those through the tunnel.
 	measured map[directPath]pathState
-	tunneled map[netip.Prefix]bool
+	routed   map[netip.Prefix]bool
 }
 
 // makePlan computes the desired state. It is pure. Peers without a pod range or
@@ -103,7 +104,7 @@ func makePlan(f facts) plan {
 		}
 	}
 	p.podCIDRs = mergePrefixes(local)
-	p.vtep = findAddress(p.self, tunnelsUseIPv4(f.peers))
+	p.vtep = findAddress(p.self, tunnelsUseIPv4(f))
 	p.mtu = p.innerMTU(f.overlay, f.mtu)
 	rejected := p.self.PodCIDRs
 	if p.encrypted { // no packet takes the default route while its way is missing
@@ -128,6 +129,12 @@ func (p *plan) addPeer(peer Peer, f facts) {
 	} else {
 		for _, c := range peer.PodCIDRs {
 			p.addRange(c.Masked(), peer, f)
+		}
+		if f.overlay != OverlayNever && slices.ContainsFunc(peer.PodCIDRs, func(c netip.Prefix) bool {
+			return tunnelAddress(p.self, c.Addr().Is4()).IsValid() &&
+				!slices.ContainsFunc(p.routes[first:], func(r route) bool { return r.dst == c.Masked() })
+		}) {
+			p.unrouted = append(p.unrouted, peer.Name)
 		}
 	}
 	p.limitRoutes(p.routes[first:], peer, f)
@@ -154,7 +161,9 @@ func (p *plan) addRange(c netip.Prefix, peer Peer, f facts) {
 	path := directPath{peer: peer.Name, from: probeAddress(p.self, is4), to: probeAddress(peer, is4), via: via}
 	state, ok := f.measured[path]
 	if !ok {
-		state = pathState{tunneled: f.tunneled[c], hasTunnel: f.tunneled[c]}
+		// The range is also tunneled while the link is down; only a measurement leaves a route for probes.
+		_, wasMeasured := f.routed[hostPrefix(path.to)]
+		state = pathState{tunneled: f.routed[c] && wasMeasured, hasTunnel: f.routed[c]}
 	}
 	p.paths[path] = state
 	if state.hasTunnel {
@@ -202,18 +211,21 @@ func (p *plan) listProbeAddresses() []netip.Addr {
 }
 
 // tunnelsUseIPv4 returns the address family between the machines, of which a VXLAN
-// device has one: that which most peers have, IPv4 among equals.
-func tunnelsUseIPv4(peers []Peer) bool {
-	lead := 0
-	for _, p := range peers {
-		if findAddress(p, true).IsValid() {
-			lead++
+// device has one: that of most full peers' first addresses, IPv4 among equals. Only
+// those are known to be reachable. Workers count where no full peer has pods.
+func tunnelsUseIPv4(f facts) bool {
+	for _, workers := range []bool{false, true} {
+		votes := map[bool]int{}
+		for _, p := range f.peers {
+			if p.Worker == workers && len(p.Addresses) > 0 && len(p.PodCIDRs) > 0 {
+				votes[p.Addresses[0].Is4()]++
+			}
 		}
-		if findAddress(p, false).IsValid() {
-			lead--
+		if len(votes) > 0 {
+			return votes[true] >= votes[false]
 		}
 	}
-	return lead >= 0
+	return len(f.own) == 0 || f.own[0].Is4()
 }
 
 // findAddress returns the machine's first address of a family, if it has one.

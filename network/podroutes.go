@@ -16,9 +16,22 @@ import (
 // after `ip route flush`. The CNI plugin adds a permanent neighbour entry with
 // each route; the routes are made from those.
 func (k *kernel) restorePodRoutes() error {
+	pods, err := k.listPodLinks()
+	if len(pods) == 0 {
+		return err
+	}
+	var errs []error
+	for _, f := range []int{unix.AF_INET, unix.AF_INET6} {
+		errs = append(errs, k.restorePodRoutesOf(f, pods))
+	}
+	return errors.Join(errs...)
+}
+
+// listPodLinks returns the indexes of the interfaces that lead to our plugin's pods.
+func (k *kernel) listPodLinks() (map[int]bool, error) {
 	links, err := k.nl.LinkList()
 	if err != nil {
-		return fmt.Errorf("list links: %w", err)
+		return nil, fmt.Errorf("list links: %w", err)
 	}
 	pods := map[int]bool{}
 	for _, l := range links {
@@ -26,14 +39,7 @@ func (k *kernel) restorePodRoutes() error {
 			pods[l.Attrs().Index] = true
 		}
 	}
-	if len(pods) == 0 {
-		return nil
-	}
-	var errs []error
-	for _, f := range []int{unix.AF_INET, unix.AF_INET6} {
-		errs = append(errs, k.restorePodRoutesOf(f, pods))
-	}
-	return errors.Join(errs...)
+	return pods, nil
 }
 
 func (k *kernel) restorePodRoutesOf(family int, pods map[int]bool) error {

@@ -1,7 +1,6 @@
 package network
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"log/slog"
@@ -11,7 +10,7 @@ import (
 	"time"
 )
 
-// The first byte of a probe's data. The sender's token follows.
+// The first byte of a probe's data. Its token follows.
 const (
 	probeOfOwnAccord byte = iota
 	probePrompted
@@ -25,7 +24,6 @@ const (
 type prober struct {
 	netns   string
 	recheck time.Duration
-	token   []byte // tells replies to this prober's probes from forged ones
 	log     *slog.Logger
 	wake    chan struct{} // capacity 1: there are new paths
 
@@ -37,10 +35,37 @@ type prober struct {
 type measuredPath struct {
 	directPath
 	measurement
+
+	// tokens are those of the latest probes, by whether they go directly. Each probe has
+	// a random one, so that only who has seen it can reply, and once.
+	tokens map[bool]string
+	// awaited has this round's tokens without a reply, and whether they went directly.
+	awaited map[string]bool
+}
+
+// drawTokens makes the tokens of the probes that are due.
+func (m *measuredPath) drawTokens() {
+	if m.probes == 1 {
+		m.awaited = map[string]bool{}
+	}
+	m.tokens = map[bool]string{true: rand.Text(), false: rand.Text()}
+	for direct, token := range m.tokens {
+		m.awaited[token] = direct
+	}
+}
+
+// redeemToken reports whether a reply is the first to a probe of this round that went
+// the same way.
+func (m *measuredPath) redeemToken(token string, direct bool) bool {
+	if went, ok := m.awaited[token]; !ok || went != direct {
+		return false
+	}
+	delete(m.awaited, token)
+	return true
 }
 
 func newProber(c Config) *prober {
-	return &prober{netns: c.NetNS, recheck: c.Recheck, token: []byte(rand.Text()), log: c.Log, wake: make(chan struct{}, 1)}
+	return &prober{netns: c.NetNS, recheck: c.Recheck, log: c.Log, wake: make(chan struct{}, 1)}
 }
 
 // listStates returns the state of each path that is being measured.
@@ -68,7 +93,7 @@ func (p *prober) setPaths(paths map[directPath]pathState, links []link) {
 	for path, state := range paths {
 		m := before[path.to]
 		if m == nil || m.directPath != path {
-			m = &measuredPath{path, measurement{pathState: state, recheck: p.recheck}}
+			m = &measuredPath{directPath: path, measurement: measurement{pathState: state, recheck: p.recheck}}
 			select {
 			case p.wake <- struct{}{}:
 			default:
@@ -151,6 +176,7 @@ func (p *prober) advanceAll(changed func()) (toProbe []measuredPath, next time.T
 	for _, m := range p.paths {
 		before := m.pathState
 		if m.advance(now) {
+			m.drawTokens()
 			toProbe = append(toProbe, *m)
 		}
 		if m.pathState != before {
@@ -170,19 +196,19 @@ func (p *prober) sendProbes(ctx context.Context, s *echoSocket, m measuredPath) 
 	if m.prompted {
 		kind = probePrompted
 	}
-	send := func(from, to netip.Addr, kind byte) {
-		if err := s.sendRequest(from, to, append([]byte{kind}, p.token...)); err != nil {
+	send := func(from, to netip.Addr, kind byte, token string) {
+		if err := s.sendRequest(from, to, append([]byte{kind}, token...)); err != nil {
 			p.log.DebugContext(ctx, "probe was not sent", "peer", m.peer, "err", err)
 		}
 	}
 	// An ARP request has the source address of the packet that causes it. With the
 	// probe's it may be dropped as well, and all traffic to that machine would wait.
 	if m.hasTunnel {
-		send(m.from.Next(), m.to.Next(), kind)
+		send(m.from.Next(), m.to.Next(), kind, m.tokens[false])
 	} else if m.via.Is4() {
-		send(netip.Addr{}, m.via, probeForNeighbor)
+		send(netip.Addr{}, m.via, probeForNeighbor, "")
 	}
-	send(m.from, m.to, kind)
+	send(m.from, m.to, kind, m.tokens[true])
 }
 
 // noteEcho passes e to the measurement that it belongs to, and reports whether that
@@ -200,7 +226,7 @@ func (p *prober) noteEcho(ctx context.Context, e echo, changed func()) (isDue bo
 	}
 	before := m.measurement
 	switch {
-	case e.isReply && bytes.Equal(e.data[1:], p.token):
+	case e.isReply && m.redeemToken(string(e.data[1:]), direct):
 		m.noteReply(direct)
 	case !e.isReply && e.data[0] == probeOfOwnAccord:
 		m.noteProbe(direct, time.Now())

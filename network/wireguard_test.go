@@ -280,6 +280,29 @@ func TestNothingFallsBackFromWireGuardToPlainText(t *testing.T) {
 	})
 }
 
+// It needs no WireGuard either.
+func TestWithWireGuardNoStrangerReachesAClusterAddress(t *testing.T) {
+	_, all, feed := newLAN(t, families{v4: true}, 2)
+	a, stranger := all[0], all[1]
+	a.makeKey(t)
+	setPeers(feed, a)
+	c := a.wireGuardConfig(feed)
+	c.ServiceCIDRs, c.Local = []netip.Prefix{prefix("10.96.0.0/16")}, []netip.Addr{addr("10.96.0.10")}
+	n, err := network.New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = n.Reconcile(t.Context()) // it fails where the kernel has no WireGuard
+	stranger.Route(t, "10.96.0.0/16", a.Addresses[0].String())
+	reaches(t, a.pod, a.NS, "10.96.0.10", a.podAddr())
+	reaches(t, stranger.NS, a.NS, a.Addresses[0].String(), "192.168.7.2")
+	if _, err := ask(t, stranger.NS, a.NS, "10.96.0.10:8080"); err == nil {
+		t.Error("the stranger was answered")
+	}
+	flushRuleset(t, a.NS)
+	reaches(t, stranger.NS, a.NS, "10.96.0.10", "192.168.7.2") // or the test proves nothing
+}
+
 // translateAddresses makes a router give all that leaves by the link its own address and
 // another port.
 func translateAddresses(t *testing.T, router *nstest.NS, link string) {

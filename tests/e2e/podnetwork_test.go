@@ -198,14 +198,21 @@ func TestPodNetworkGivesWayToAnotherAndComesBack(t *testing.T) {
 	if err := os.WriteFile(foreign, []byte(conf), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "our routes and masquerading go", time.Minute, func() error {
+	eventually(t, "our configuration goes", time.Minute, func() error {
+		if _, err := os.Stat(filepath.Join(filepath.Dir(foreign), "10-skein.conflist")); err == nil {
+			return errors.New("it is there")
+		}
+		return nil
+	})
+	podsSpeak(t, pods, true)
+	kubectl(t, "delete", "pod", pods["p2"])
+	eventually(t, "with the last pod our routes and masquerading go", time.Minute, func() error {
 		left := skein(t, "lab", "exec", "p2", "--", "sh", "-c", "ip route show proto 83; nft list tables | grep masquerade; true")
 		if left != "" {
 			return errors.New(left)
 		}
 		return nil
 	})
-	kubectl(t, "delete", "pod", pods["p2"])
 	pods = runOnEachMachine(t)
 	if at := listAddresses(t, "pod/"+pods["p2"], ".status.podIPs[*].ip", true)[0]; !strings.HasPrefix(at, "10.77.0.") {
 		t.Errorf("a new pod has the address %s, want one of the other network", at)
