@@ -156,7 +156,7 @@ func (s *Server) buildServers() error {
 	if err := s.fastPath.collectRoutes(kinds); err != nil {
 		return err
 	}
-	if err := s.buildAggregator(cfg, kinds, crds); err != nil {
+	if err := s.buildAggregator(cfg, kinds); err != nil {
 		return fmt.Errorf("aggregator: %w", err)
 	}
 	s.publishAPI(cfg, kinds, crds)
@@ -195,7 +195,7 @@ func (s *Server) newAdmission(c *genericapiserver.RecommendedConfig) (admission.
 
 // buildAggregator puts the aggregator before the kinds. It comes last, because it is the
 // first server that a request meets and hands on what is not for API servers of others.
-func (s *Server) buildAggregator(cfg *genericapiserver.RecommendedConfig, kinds *genericapiserver.GenericAPIServer, crds *crdserver.CustomResourceDefinitions) error {
+func (s *Server) buildAggregator(cfg *genericapiserver.RecommendedConfig, kinds *genericapiserver.GenericAPIServer) error {
 	c := copyConfigForChainedServer(cfg)
 	c.SkipOpenAPIInstallation = true
 	c.OpenAPIV3Config = newOpenAPITypes(aggscheme.Scheme, aggopenapi.GetOpenAPIDefinitions)

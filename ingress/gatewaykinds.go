@@ -79,6 +79,11 @@ func (k *gatewayKinds) chooseVersion(resource string) string {
 	return ""
 }
 
+// locateResource returns a resource of the Gateway API that every release has in version v1.
+func locateResource(name string) schema.GroupVersionResource {
+	return schema.GroupVersion(gatewayv1.GroupVersion).WithResource(name)
+}
+
 // listsFirst has an informer begin with a list, which the peer answers without a quorum, too.
 type listsFirst struct{ *cache.ListWatch }
 

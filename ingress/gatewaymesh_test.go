@@ -33,6 +33,8 @@ import (
 	"skein.dev/skein/ingress/gateway/gatewaytest"
 )
 
+var gatewayAPI = schema.GroupVersion(gatewayv1.GroupVersion)
+
 // mesh is a cluster with the kinds of the Gateway API, whose peers have their ports on the loopback.
 type mesh struct {
 	client  *fake.Clientset
@@ -50,7 +52,7 @@ func newMesh(t *testing.T, peers []member.Name, text string, objects ...runtime.
 	t.Helper()
 	lists := map[schema.GroupVersionResource]string{}
 	for resource := range gateway.Kinds() {
-		lists[gatewayv1.SchemeGroupVersion.WithResource(resource)] = resource + "List"
+		lists[gatewayAPI.WithResource(resource)] = resource + "List"
 	}
 	for _, name := range peers {
 		objects = append(objects, &corev1.Node{
@@ -68,7 +70,7 @@ func newMesh(t *testing.T, peers []member.Name, text string, objects ...runtime.
 	for _, obj := range gatewaytest.Parse(t, text) {
 		raw, err := runtime.DefaultUnstructuredConverter.ToUnstructured(obj)
 		if err == nil {
-			err = m.dynamic.Tracker().Create(gatewayv1.SchemeGroupVersion.WithResource(gateway.NameResource(obj)), &unstructured.Unstructured{Object: raw}, obj.GetNamespace())
+			err = m.dynamic.Tracker().Create(gatewayAPI.WithResource(gateway.NameResource(obj)), &unstructured.Unstructured{Object: raw}, obj.GetNamespace())
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -187,7 +189,7 @@ func (m *mesh) findPort(t *testing.T, service, port string) string {
 // readStatus returns the status of an object of namespace ns as text.
 func (m *mesh) readStatus(t *testing.T, resource, name string) string {
 	t.Helper()
-	u, err := m.dynamic.Resource(gatewayv1.SchemeGroupVersion.WithResource(resource)).Namespace("ns").Get(t.Context(), name, metav1.GetOptions{})
+	u, err := m.dynamic.Resource(gatewayAPI.WithResource(resource)).Namespace("ns").Get(t.Context(), name, metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

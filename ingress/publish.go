@@ -14,7 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/ingressclass"
@@ -189,7 +188,7 @@ func (s *Server) writeStatus(ctx context.Context, obj gateway.Object) (err error
 }
 
 func (s *Server) createClass(ctx context.Context) error {
-	resource := gatewayv1.SchemeGroupVersion.WithResource("gatewayclasses")
+	resource := locateResource("gatewayclasses")
 	_, err := s.cfg.Dynamic.Resource(resource).Create(ctx, &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": resource.GroupVersion().String(), "kind": "GatewayClass", "metadata": map[string]any{"name": gateway.ClassName},
 		"spec": map[string]any{"controllerName": string(gateway.Controller)},

@@ -18,7 +18,6 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	applycorev1 "k8s.io/client-go/applyconfigurations/core/v1"
 	applymetav1 "k8s.io/client-go/applyconfigurations/meta/v1"
-	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"skein.dev/skein/api/addresspool"
 	"skein.dev/skein/api/component"
@@ -136,12 +135,12 @@ func (s *Server) isGivenUp(ctx context.Context, svc *corev1.Service) (bool, erro
 	if owner.Kind != "Gateway" || s.cfg.Dynamic == nil {
 		return false, nil
 	}
-	obj, err := s.cfg.Dynamic.Resource(gatewayv1.SchemeGroupVersion.WithResource("gateways")).Namespace(svc.Namespace).Get(ctx, owner.Name, metav1.GetOptions{})
+	obj, err := s.cfg.Dynamic.Resource(locateResource("gateways")).Namespace(svc.Namespace).Get(ctx, owner.Name, metav1.GetOptions{})
 	if err != nil {
 		return false, err //nolint:wrapcheck // likewise
 	}
 	class, _, _ := unstructured.NestedString(obj.Object, "spec", "gatewayClassName")
-	if obj, err = s.cfg.Dynamic.Resource(gatewayv1.SchemeGroupVersion.WithResource("gatewayclasses")).Get(ctx, class, metav1.GetOptions{}); err != nil {
+	if obj, err = s.cfg.Dynamic.Resource(locateResource("gatewayclasses")).Get(ctx, class, metav1.GetOptions{}); err != nil {
 		return false, err //nolint:wrapcheck // likewise
 	}
 	controller, _, _ := unstructured.NestedString(obj.Object, "spec", "controllerName")

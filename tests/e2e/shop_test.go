@@ -20,7 +20,7 @@ const shopAddress = "198.18.0.210"
 func curlOutside(want string, args ...string) error {
 	out, err := exec.Command("nsenter", append([]string{"--net=" + fabric(), "curl", "--silent", "--show-error", "--noproxy", "*", "--connect-timeout", "0.5", "--max-time", "5"}, args...)...).CombinedOutput()
 	if err != nil || !strings.HasPrefix(string(out), want) {
-		return errors.Join(err, fmt.Errorf("the answer is %q, want %s...", out, want))
+		return errors.Join(err, fmt.Errorf("the answer is %q, want one that begins with %s", out, want))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/yaml"
@@ -32,7 +33,7 @@ func Parse(tb testing.TB, text string) (all []gateway.Object) {
 		if err := yaml.UnmarshalStrict([]byte("spec: "+spec), obj); err != nil || obj == nil {
 			tb.Fatalf("%s: %v", line, err)
 		}
-		obj.GetObjectKind().SetGroupVersionKind(gatewayv1.SchemeGroupVersion.WithKind(kind))
+		obj.GetObjectKind().SetGroupVersionKind(schema.GroupVersion(gatewayv1.GroupVersion).WithKind(kind))
 		obj.SetName(key)
 		if namespace, name, ok := strings.Cut(key, "/"); ok {
 			obj.SetNamespace(namespace)
