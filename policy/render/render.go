@@ -94,6 +94,8 @@ func (x *Index) SetPod(key types.NamespacedName, p *corev1.Pod) {
 				now.isolation = before.isolation
 			}
 			x.local[key] = now
+		} else {
+			delete(x.local, key) // made again elsewhere, and the deletion was not seen on its own
 		}
 	}
 	if before := x.pods.setObject(key, now); before != nil {

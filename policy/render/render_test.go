@@ -229,6 +229,23 @@ func TestRulesFollowPodsNamespacesAndPolicies(t *testing.T) {
 	expect("the policy went", everybody)
 }
 
+func TestAPodThatIsMadeAgainElsewhereLeavesNoRulesHere(t *testing.T) {
+	t.Parallel()
+	x := newCluster()
+	x.SetPolicy(types.NamespacedName{Namespace: "a", Name: "p"}, &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "a"}, Spec: networkingv1.NetworkPolicySpec{
+		PodSelector: *byApp("db"), PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress},
+	}})
+	if got := x.Rules().Pods; len(got) != 1 {
+		t.Fatalf("got rules for %v, want them for the db", got)
+	}
+	moved := pod("db", "10.0.9.3", 5432)
+	moved.Spec.NodeName = "n2"
+	x.SetPod(types.NamespacedName{Namespace: "a", Name: "db"}, moved)
+	if got := x.Rules().Pods; len(got) != 0 {
+		t.Errorf("got rules for %v, want none", got)
+	}
+}
+
 func TestWhatDidNotChangeIsTheSameValue(t *testing.T) {
 	t.Parallel()
 	x := newCluster()
