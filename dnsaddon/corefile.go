@@ -114,10 +114,10 @@ func (c *corefile) readExternal(domains, args []string, options []directive) str
 	if len(domains) == 0 || slices.Contains(domains, ".") {
 		return "k8s_external needs a domain"
 	}
-	c.externalDomains = append(c.externalDomains, domains...)
-	if len(options) > 0 {
-		return fmt.Sprintf("k8s_external's option %q is not supported", options[0].words[0])
+	if len(options) > 0 { // with "fallthrough" the domain has other names, which must not be denied
+		return fmt.Sprintf("k8s_external is left out: its option %q is not supported", options[0].words[0])
 	}
+	c.externalDomains = append(c.externalDomains, domains...)
 	return ""
 }
 

@@ -88,11 +88,11 @@ corp.example:53 { # the company's
 
 func TestWhatACorefileAsksForInVainIsTold(t *testing.T) {
 	u := startUpstream(t)
-	text := ".:53 {\n file /etc/zone\n rewrite ttl example 60\n forward . tls://9.9.9.9\n hosts /etc/hosts\n}\n"
+	text := ".:53 {\n file /etc/zone\n rewrite ttl example 60\n forward . tls://9.9.9.9\n hosts /etc/hosts\n k8s_external example {\n fallthrough\n }\n}\n"
 	s := start(t, true, u.config(), corefile(text))
 	select {
 	case e := <-s.events.Events:
-		for _, want := range []string{"CorefileNotCarriedOut", `line 2: "file"`, "line 3: rewrite ttl", "line 4: forward", "line 5: hosts"} {
+		for _, want := range []string{"CorefileNotCarriedOut", `line 2: "file"`, "line 3: rewrite ttl", "line 4: forward", "line 5: hosts", "line 6: k8s_external"} {
 			if !strings.Contains(e, want) {
 				t.Errorf("the event does not say %q: %s", want, e)
 			}
