@@ -2,6 +2,7 @@ package networkpolicy
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -15,45 +16,81 @@ import (
 type cluster struct {
 	namespaces []*corev1.Namespace
 	pods       map[string][]*corev1.Pod // by namespace
-	// peers has the findings about peers with a namespaceSelector, which many policies share.
-	peers map[[2]string]string
+	// hasNamespace says by selector whether it finds one: many policies share theirs.
+	hasNamespace map[string]bool
 }
 
 func newCluster(namespaces []*corev1.Namespace, pods []*corev1.Pod) *cluster {
-	c := &cluster{namespaces: namespaces, pods: map[string][]*corev1.Pod{}, peers: map[[2]string]string{}}
+	c := &cluster{namespaces: namespaces, pods: map[string][]*corev1.Pod{}, hasNamespace: map[string]bool{}}
 	for _, p := range pods {
 		c.pods[p.Namespace] = append(c.pods[p.Namespace], p)
 	}
 	return c
 }
 
-// maxFindings bounds the text: an event has room for 1,024 bytes.
-const maxFindings = 1000
+const (
+	// maxFindings bounds the text: an event has room for 1,024 bytes.
+	maxFindings = 1000
+	// maxTerms bounds the work for one policy: see countTerms.
+	maxTerms = 500
+)
 
 // explainPolicy returns which selectors of the policy select nothing, "" if all find something. One
-// without conditions is meant for whatever comes, and is not reported.
+// without conditions is meant for whatever comes, and is not reported. Of a huge policy it examines
+// the beginning.
 func (c *cluster) explainPolicy(p *networkingv1.NetworkPolicy) string {
-	var found []string
-	note := func(why, path string, indexes ...any) {
-		if why != "" {
-			found = append(found, fmt.Sprintf(path, indexes...)+": "+why)
+	var text strings.Builder
+	terms := 0
+	for path, peer := range listPeers(p) {
+		if terms += countTerms(peer); terms > maxTerms || text.Len() >= maxFindings {
+			break
+		}
+		if why := c.explainPeer(p.Namespace, peer); why != "" {
+			if text.Len() > 0 {
+				text.WriteString("; ")
+			}
+			text.WriteString(path + ": " + why)
 		}
 	}
-	note(c.explainPods([]string{p.Namespace}, &p.Spec.PodSelector), "podSelector")
-	for i, rule := range p.Spec.Ingress {
-		for j, peer := range rule.From {
-			note(c.explainPeer(p.Namespace, peer), "ingress[%d].from[%d]", i, j)
+	return text.String()[:min(text.Len(), maxFindings)] // labels are ASCII
+}
+
+// listPeers yields the policy's own podSelector and then its peers, each with its path.
+func listPeers(p *networkingv1.NetworkPolicy) iter.Seq2[string, networkingv1.NetworkPolicyPeer] {
+	return func(yield func(string, networkingv1.NetworkPolicyPeer) bool) {
+		if !yield("podSelector", networkingv1.NetworkPolicyPeer{PodSelector: &p.Spec.PodSelector}) {
+			return
 		}
-	}
-	for i, rule := range p.Spec.Egress {
-		for j, peer := range rule.To {
-			if !isClusterDNS(peer) {
-				note(c.explainPeer(p.Namespace, peer), "egress[%d].to[%d]", i, j)
+		for i, rule := range p.Spec.Ingress {
+			for j, peer := range rule.From {
+				if !yield(fmt.Sprintf("ingress[%d].from[%d]", i, j), peer) {
+					return
+				}
+			}
+		}
+		for i, rule := range p.Spec.Egress {
+			for j, peer := range rule.To {
+				if !isClusterDNS(peer) && !yield(fmt.Sprintf("egress[%d].to[%d]", i, j), peer) {
+					return
+				}
 			}
 		}
 	}
-	text := strings.Join(found, "; ")
-	return text[:min(len(text), maxFindings)] // labels are ASCII
+}
+
+// countTerms returns what it costs to examine a peer: one, and one for each condition and listed value.
+func countTerms(peer networkingv1.NetworkPolicyPeer) int {
+	n := 1
+	for _, s := range []*metav1.LabelSelector{peer.PodSelector, peer.NamespaceSelector} {
+		if s == nil {
+			continue
+		}
+		n += len(s.MatchLabels)
+		for _, e := range s.MatchExpressions {
+			n += 1 + len(e.Values)
+		}
+	}
+	return n
 }
 
 // isClusterDNS reports whether the peer is upstream's DNS pods, as nearly all policies for egress
@@ -62,36 +99,30 @@ func isClusterDNS(peer networkingv1.NetworkPolicyPeer) bool {
 	return peer.PodSelector != nil && peer.PodSelector.MatchLabels["k8s-app"] == "kube-dns"
 }
 
+// explainPeer returns why the peer of a policy in that namespace selects nothing, "" if it does. It
+// looks at no pods of other namespaces: who writes a policy may have no right to know of them.
 func (c *cluster) explainPeer(namespace string, peer networkingv1.NetworkPolicyPeer) string {
 	if peer.NamespaceSelector == nil {
-		return c.explainPods([]string{namespace}, peer.PodSelector)
+		return c.explainPods(namespace, peer.PodSelector)
 	}
 	selector := readSelector(peer.NamespaceSelector)
-	key := [2]string{selector.String(), readSelector(peer.PodSelector).String()}
-	why, known := c.peers[key]
-	if known {
-		return why
+	text := selector.String()
+	found, known := c.hasNamespace[text]
+	if !known {
+		found = slices.ContainsFunc(c.namespaces, func(ns *corev1.Namespace) bool { return selector.Matches(labels.Set(ns.Labels)) })
+		c.hasNamespace[text] = found
 	}
-	var names []string
-	for _, ns := range c.namespaces {
-		if selector.Matches(labels.Set(ns.Labels)) {
-			names = append(names, ns.Name)
-		}
+	if found {
+		return ""
 	}
-	if why = "no namespace has " + key[0]; len(names) > 0 {
-		why = c.explainPods(names, peer.PodSelector)
-	}
-	c.peers[key] = why
-	return why
+	return "no namespace has " + text
 }
 
-// explainPods returns why the selector finds no pod in the namespaces, "" if it does. It names the
+// explainPods returns why the selector finds no pod in the namespace, "" if it does. It names the
 // one condition that no pod meets, if there is such a one.
-func (c *cluster) explainPods(namespaces []string, s *metav1.LabelSelector) string {
+func (c *cluster) explainPods(namespace string, s *metav1.LabelSelector) string {
 	has := func(matches func(labels.Labels) bool, hostNetwork bool) bool {
-		return slices.ContainsFunc(namespaces, func(ns string) bool {
-			return slices.ContainsFunc(c.pods[ns], func(p *corev1.Pod) bool { return p.Spec.HostNetwork == hostNetwork && matches(labels.Set(p.Labels)) })
-		})
+		return slices.ContainsFunc(c.pods[namespace], func(p *corev1.Pod) bool { return p.Spec.HostNetwork == hostNetwork && matches(labels.Set(p.Labels)) })
 	}
 	selector := readSelector(s)
 	if selector.Empty() || has(selector.Matches, false) {
@@ -100,17 +131,13 @@ func (c *cluster) explainPods(namespaces []string, s *metav1.LabelSelector) stri
 	if has(selector.Matches, true) {
 		return "the pods with " + selector.String() + " are on their machine's own network, where no policy selects them"
 	}
-	where := "the selected namespaces"
-	if len(namespaces) == 1 {
-		where = "namespace " + namespaces[0]
-	}
 	conditions, _ := selector.Requirements()
 	for _, one := range conditions {
 		if !has(one.Matches, false) {
-			return "no pod in " + where + " has " + one.String()
+			return "no pod in namespace " + namespace + " has " + one.String()
 		}
 	}
-	return "no pod in " + where + " has all of " + selector.String()
+	return "no pod in namespace " + namespace + " has all of " + selector.String()
 }
 
 // readSelector returns the selector; none, or one that the API would not let in, has no conditions.

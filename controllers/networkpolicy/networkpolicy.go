@@ -49,12 +49,16 @@ type Controller struct {
 	hasPolicies atomic.Bool
 	looked      time.Time
 	unconfirmed map[types.UID]string // what the last look found, and has not written
+	told        map[types.UID]report // what was written and is not to be seen: admission may keep it out
 }
+
+// report is a finding, and the version of the policy that was patched with it.
+type report struct{ found, resourceVersion string }
 
 // New takes its informers from kit.
 func New(kit component.Kit) (run.Controller, error) {
 	core, policies := kit.Informers.Core().V1(), kit.Informers.Networking().V1().NetworkPolicies()
-	c := &Controller{kit: kit, policies: policies.Lister(), pods: core.Pods().Lister(), namespaces: core.Namespaces().Lister()}
+	c := &Controller{kit: kit, policies: policies.Lister(), pods: core.Pods().Lister(), namespaces: core.Namespaces().Lister(), told: map[types.UID]report{}}
 	all := run.SingleKey("all")
 	ifPolicies := func(obj any) []run.Key {
 		if !c.hasPolicies.Load() {
@@ -70,7 +74,7 @@ func New(kit component.Kit) (run.Controller, error) {
 			{Informer: core.Namespaces().Informer(), Keys: ifPolicies, Changed: changesLabels},
 		},
 		Writes:  []string{"networkpolicies.networking.k8s.io"},
-		Workers: 1, Reconcile: c.reconcile, Reset: func() { c.looked, c.unconfirmed = time.Time{}, nil },
+		Workers: 1, Reconcile: c.reconcile, Reset: func() { c.looked, c.unconfirmed, c.told = time.Time{}, nil, map[types.UID]report{} },
 	}, nil
 }
 
@@ -85,6 +89,7 @@ func (c *Controller) reconcile(ctx context.Context, _ run.Key) (time.Duration, e
 		return wait, nil
 	}
 	policies, _ := c.policies.List(labels.Everything()) // an informer's lister does not fail
+	c.forgetDeleted(policies)
 	// Before the pods are read: a change after that causes the next look.
 	if c.hasPolicies.Store(len(policies) > 0); len(policies) == 0 {
 		return 0, nil
@@ -94,8 +99,14 @@ func (c *Controller) reconcile(ctx context.Context, _ run.Key) (time.Duration, e
 	now, before, writes := newCluster(namespaces, pods), c.unconfirmed, 0
 	c.looked, c.unconfirmed = time.Now(), map[types.UID]string{}
 	for _, p := range policies {
+		if err := ctx.Err(); err != nil {
+			return 0, fmt.Errorf("examine network policies: %w", err)
+		}
+		told, wasTold := c.told[p.UID]
 		switch found := now.explainPolicy(p); {
 		case found == p.Annotations[Annotation]:
+			delete(c.told, p.UID)
+		case wasTold && told == report{found, p.ResourceVersion}:
 		case found != "" && found != before[p.UID] || writes == maxWrites:
 			c.unconfirmed[p.UID] = found
 		default:
@@ -109,6 +120,17 @@ func (c *Controller) reconcile(ctx context.Context, _ run.Key) (time.Duration, e
 		return lookPause, nil
 	}
 	return 0, nil
+}
+
+// forgetDeleted forgets what was told of other policies than these.
+func (c *Controller) forgetDeleted(policies []*networkingv1.NetworkPolicy) {
+	kept := map[types.UID]report{}
+	for _, p := range policies {
+		if r, ok := c.told[p.UID]; ok {
+			kept[p.UID] = r
+		}
+	}
+	c.told = kept
 }
 
 // reportFindings sets the annotation, or removes it if there are none.
@@ -129,8 +151,9 @@ func (c *Controller) reportFindings(ctx context.Context, p *networkingv1.Network
 	if err != nil && !apierrors.IsForbidden(err) && !apierrors.IsInvalid(err) && !apierrors.IsBadRequest(err) {
 		return fmt.Errorf("annotate network policy %s/%s: %w", p.Namespace, p.Name, err)
 	}
-	if found != "" {
+	if found != "" && found != c.told[p.UID].found {
 		c.kit.Recorder.Eventf(p, nil, corev1.EventTypeWarning, "SelectsNothing", "Select", "%s", found)
 	}
+	c.told[p.UID] = report{found, p.ResourceVersion}
 	return nil
 }

@@ -1,6 +1,9 @@
 package networkpolicy_test
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -8,9 +11,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes/fake"
+	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/events"
 	"sigs.k8s.io/yaml"
 
@@ -30,7 +36,8 @@ type cluster struct {
 	client *fake.Clientset
 	events *events.FakeRecorder
 	// look has the controller look once, a minute after the last time, and returns the annotation.
-	look func() string
+	look      func() string
+	reconcile func(context.Context, run.Key) (time.Duration, error)
 }
 
 // start makes a cluster with a policy of that spec, in a bubble.
@@ -51,6 +58,7 @@ func start(t *testing.T, spec string) cluster {
 	}
 	factory.Start(t.Context().Done())
 	t.Cleanup(factory.Shutdown)
+	c.reconcile = controller.Reconcile
 	c.look = func() string {
 		time.Sleep(time.Minute)
 		if _, err := controller.Reconcile(t.Context(), run.Key{}); err != nil {
@@ -76,7 +84,7 @@ func TestAPolicySaysByWhatItSelectsNothing(t *testing.T) {
 		`egress: [{to: [{podSelector: {matchLabels: {k8s-app: kube-dns}}}]}]`: "",
 
 		`ingress: [{from: [{ipBlock: {cidr: 10.0.0.0/8}}, {namespaceSelector: {}, podSelector: {matchLabels: {app: probe}}}]}]`: "",
-		`ingress: [{from: [{namespaceSelector: {matchLabels: {team: ops}}, podSelector: {matchLabels: {app: web}}}]}]`:          "ingress[0].from[0]: no pod in namespace ops has app=web",
+		`ingress: [{from: [{namespaceSelector: {matchLabels: {team: ops}}, podSelector: {matchLabels: {app: web}}}]}]`:          "", // the pods of others are their secret,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := start(t, spec)
@@ -104,4 +112,53 @@ func TestAFindingIsToldOnceWhenItLastsAndGoesWithItsCause(t *testing.T) {
 			t.Errorf("with a pod: %q", got)
 		}
 	})
+}
+
+func TestAHugePolicyIsExaminedOnlyInPart(t *testing.T) {
+	const right, wrong = `{podSelector: {matchLabels: {app: web}}},`, `{podSelector: {matchLabels: {app: cart}}},`
+	for rule, peers := range map[string]string{
+		"many peers":  strings.Repeat(right, 500) + wrong,
+		"many values": fmt.Sprintf(`{podSelector: {matchExpressions: [{key: app, operator: In, values: [%s]}]}}`, strings.Repeat("a,", 500)),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := start(t, `ingress: [{from: [`+wrong+peers+`]}]`)
+			c.look()
+			if got, want := c.look(), "ingress[0].from[0]: no pod in namespace shop has app=cart"; got != want {
+				t.Errorf("%s: got %q, want %q", rule, got, want)
+			}
+		})
+	}
+}
+
+func TestALookEndsWithItsContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := start(t, `podSelector: {}`)
+		synctest.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := c.reconcile(ctx, run.Key{}); !errors.Is(err, context.Canceled) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestAFindingThatAdmissionKeepsOutIsToldOnce(t *testing.T) {
+	for rule, answer := range map[string]error{
+		"refused":  apierrors.NewForbidden(networkingv1.Resource("networkpolicies"), "p", errors.New("frozen")),
+		"stripped": nil,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := start(t, `podSelector: {matchLabels: {app: cart}}`)
+			synctest.Wait()
+			c.client.PrependReactor("patch", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
+				return true, &networkingv1.NetworkPolicy{}, answer
+			})
+			for range 6 {
+				c.look()
+			}
+			if got := len(c.events.Events); got != 1 {
+				t.Errorf("%s: got %d events, want 1", rule, got)
+			}
+		})
+	}
 }
