@@ -137,13 +137,10 @@ func (a *Aggregator) registerGroups() error {
 			auto.AddAPIServiceToSync(apiService(gv, kindPriority, kindVersionPriority))
 		}
 	}
-	for _, gv := range oldversions.GroupVersions() {
-		auto.AddAPIServiceToSync(apiService(gv, oldversions.Priority, oldversions.Priority))
-	}
 	if err := oldversions.Publish(a.cfg.Generic.AggregatedDiscoveryGroupManager); err != nil {
 		return err
 	}
-	if err := a.registerReplaceableGroup(client); err != nil {
+	if err := a.registerUnmanagedGroups(client); err != nil {
 		return err
 	}
 	informer := a.cfg.CRDs
@@ -173,12 +170,16 @@ func (a *Aggregator) registerGroups() error {
 	})
 }
 
-// registerReplaceableGroup registers the replaceable group whenever nobody has: it creates
-// the APIService, and never changes one, for then it is a user's.
-func (a *Aggregator) registerReplaceableGroup(client aggclient.APIServicesGetter) error {
-	own := apiService(a.cfg.Replaceable, kindPriority, kindVersionPriority)
-	if !slices.Contains(a.cfg.GroupVersions, a.cfg.Replaceable) {
-		return nil
+// registerUnmanagedGroups registers the replaceable group and the old versions whenever nobody
+// has: it creates their APIServices, and never changes one, for then it is a user's. They lack
+// autoregister's label, by which peers of a release that does not know them would delete them.
+func (a *Aggregator) registerUnmanagedGroups(client aggclient.APIServicesGetter) error {
+	var own []*apiregistrationv1.APIService
+	if slices.Contains(a.cfg.GroupVersions, a.cfg.Replaceable) {
+		own = append(own, apiService(a.cfg.Replaceable, kindPriority, kindVersionPriority))
+	}
+	for _, gv := range oldversions.GroupVersions() {
+		own = append(own, apiService(gv, oldversions.Priority, oldversions.Priority))
 	}
 	gone := make(chan struct{}, 1)
 	told, err := a.APIServices().AddEventHandler(cache.ResourceEventHandlerFuncs{DeleteFunc: func(any) {
@@ -194,9 +195,11 @@ func (a *Aggregator) registerReplaceableGroup(client aggclient.APIServicesGetter
 		go func() {
 			for cache.WaitForCacheSync(c.Done(), told.HasSynced) {
 				var retry <-chan time.Time
-				if _, known, err := a.APIServices().GetStore().GetByKey(own.Name); err == nil && !known {
-					_, err := client.APIServices().Create(c, own, metav1.CreateOptions{})
-					if err != nil && !apierrors.IsAlreadyExists(err) {
+				for _, svc := range own {
+					if _, known, err := a.APIServices().GetStore().GetByKey(svc.Name); err != nil || known {
+						continue
+					}
+					if _, err := client.APIServices().Create(c, svc, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 						retry = time.After(time.Second)
 					}
 				}
