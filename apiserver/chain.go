@@ -41,7 +41,7 @@ func (s *Server) longRunning() genericapirequest.LongRunningRequestCheck {
 // timeouts, tracing, latency tracking and audit cost a third of a create.
 func (s *Server) buildHandlerChain(api http.Handler, c *genericapiserver.Config) http.Handler {
 	h := withFence(s.fastPath.wrapHandler(s.serveOpenAPI(s.refuseCustomProtobuf(api, c.Serializer))))
-	h = oldversions.Convert(h, c.Serializer, c.MaxRequestBodyBytes)
+	h = oldversions.Convert(h, s.objects, c.Serializer, c.MaxRequestBodyBytes)
 	h = genericapifilters.WithAuthorization(h, c.Authorization.Authorizer, c.Serializer)
 	s.fairness = fairness.New(fairness.Config{
 		Objects: s.objects, Client: s.ClientConfig(selfUser), Informers: s.Informers, MaxReads: s.cfg.MaxReads, MaxWrites: s.cfg.MaxWrites,

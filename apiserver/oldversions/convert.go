@@ -43,11 +43,13 @@ func listPaths(spec object) (out []object) {
 }
 
 // upgradeObject converts an object, or with isPatch a merge patch, to the present version. What has
-// the present form already stays: tutorials mix the two.
-func (a alias) upgradeObject(o object, isPatch bool) {
+// the present form already stays: tutorials mix the two. findSelector returns the selector of the
+// object that is being replaced, nil if there is none.
+func (a alias) upgradeObject(o object, isPatch bool, findSelector func() object) {
 	if o["apiVersion"] == a.old.String() {
 		o["apiVersion"] = a.present.String()
 	}
+	protectFromPruning(o)
 	spec := findObject(o, "spec")
 	if a.kind == ingressKind {
 		if isPatch && spec["defaultBackend"] == nil {
@@ -70,6 +72,9 @@ func (a alias) upgradeObject(o object, isPatch bool) {
 	if labels := findObject(spec, "template", "metadata", "labels"); len(labels) > 0 && !isPatch {
 		if spec["selector"] == nil {
 			spec["selector"] = object{"matchLabels": labels}
+			if stored := findSelector(); stored != nil { // today it is immutable
+				spec["selector"] = stored
+			}
 		}
 		if meta := findObject(o, "metadata"); meta != nil && len(findObject(meta, "labels")) == 0 {
 			meta["labels"] = labels
@@ -122,11 +127,12 @@ func (a alias) downgradeResponse(o object) {
 		return
 	}
 	o["apiVersion"] = a.old.String()
-	if a.kind != ingressKind {
-		return
-	}
-	for _, ingress := range append(listObjects(o, "items"), o) {
-		spec := findObject(ingress, "spec")
+	for _, item := range append(listObjects(o, "items"), o) {
+		protectFromPruning(item)
+		if a.kind != ingressKind {
+			continue
+		}
+		spec := findObject(item, "spec")
 		renameField(spec, "defaultBackend", "backend")
 		downgradeBackend(findObject(spec, "backend"))
 		for _, path := range listPaths(spec) {

@@ -20,10 +20,17 @@ const Priority = 1
 // kinds, from the garbage collector to backups and `kubectl get all`, must meet each object once.
 func listResources(gv schema.GroupVersion) (out []metav1.APIResource) {
 	for _, a := range listAliases() {
-		if a.old == gv {
+		if a.old != gv {
+			continue
+		}
+		out = append(out, metav1.APIResource{
+			Name: a.resource, SingularName: strings.ToLower(a.kind), Kind: a.kind, Namespaced: true,
+			Verbs: []string{"create", "delete", "get", "patch", "update"},
+		})
+		if a.kind == "Deployment" || a.kind == "ReplicaSet" {
 			out = append(out, metav1.APIResource{
-				Name: a.resource, SingularName: strings.ToLower(a.kind), Kind: a.kind, Namespaced: true,
-				Verbs: []string{"create", "delete", "get", "patch", "update"},
+				Name: a.resource + "/scale", Group: "autoscaling", Version: "v1", Kind: "Scale", Namespaced: true,
+				Verbs: []string{"get", "patch", "update"},
 			})
 		}
 	}

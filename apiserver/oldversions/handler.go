@@ -2,6 +2,7 @@ package oldversions
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"mime"
@@ -17,15 +18,24 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/discovery"
 	"k8s.io/apiserver/pkg/endpoints/handlers/negotiation"
 	"k8s.io/apiserver/pkg/endpoints/handlers/responsewriters"
+	"k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/apiserver/pkg/endpoints/responsewriter"
 	"k8s.io/apiserver/pkg/warning"
 	"sigs.k8s.io/yaml"
 )
 
+// Objects reads this peer's replica.
+type Objects interface {
+	// CatchUp returns when the replica has all writes that were acknowledged before the call.
+	CatchUp(ctx context.Context) error
+	// Get returns an object of a resource such as "apps/deployments", nil if there is none.
+	Get(resource, namespace, name string) runtime.Object
+}
+
 // Convert converts the bodies of the requests that [Rename] has renamed, and of their responses, and
 // serves the discovery documents of the old versions. It belongs behind authorization: it reads
 // bodies, of at most maxBody bytes.
-func Convert(next http.Handler, codecs runtime.NegotiatedSerializer, maxBody int64) http.Handler {
+func Convert(next http.Handler, stored Objects, codecs runtime.NegotiatedSerializer, maxBody int64) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if gv, ok := findGroupVersion(r.URL.Path); ok {
 			list := discovery.APIResourceListerFunc(func() []metav1.APIResource { return listResources(gv) })
@@ -37,9 +47,10 @@ func Convert(next http.Handler, codecs runtime.NegotiatedSerializer, maxBody int
 			next.ServeHTTP(w, r)
 			return
 		}
-		warning.AddWarning(r.Context(), "", fmt.Sprintf("%s %s is unavailable in Kubernetes today, and taken as %s here; use %[3]s %[2]s", a.old, a.kind, a.present))
+		warning.AddWarning(r.Context(), "", fmt.Sprintf("%s %s is unavailable in Kubernetes today, and taken as %s here; use %[3]s %[2]s. "+
+			"Both name one object: deleting or pruning either deletes it", a.old, a.kind, a.present))
 		audit.AddAuditAnnotation(r.Context(), "k8s.io/deprecated", "true")
-		if err := a.upgradeRequest(r, maxBody); err != nil {
+		if err := a.upgradeRequest(r, stored, maxBody); err != nil {
 			responsewriters.ErrorNegotiated(err, codecs, a.old, w, r)
 			return
 		}
@@ -50,7 +61,7 @@ func Convert(next http.Handler, codecs runtime.NegotiatedSerializer, maxBody int
 }
 
 // upgradeRequest converts the body, and asks for a response in JSON.
-func (a alias) upgradeRequest(r *http.Request, maxBody int64) error {
+func (a alias) upgradeRequest(r *http.Request, stored Objects, maxBody int64) error {
 	var accepted []string
 	for clause := range strings.SplitSeq(r.Header.Get("Accept"), ",") {
 		if strings.HasPrefix(strings.TrimSpace(clause), runtime.ContentTypeJSON+";as=") { // a Table, or metadata alone
@@ -74,14 +85,28 @@ func (a alias) upgradeRequest(r *http.Request, maxBody int64) error {
 	if int64(len(body)) > maxBody {
 		return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("limit is %d", maxBody))
 	}
-	body = a.upgradeBody(body, media)
+	body = a.upgradeBody(body, media, func() object { return a.findSelector(r.Context(), stored) })
 	r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 	return nil
 }
 
+// findSelector returns the selector of the object that the request names, nil if there is none.
+func (a alias) findSelector(ctx context.Context, stored Objects) object {
+	info, ok := request.RequestInfoFrom(ctx)
+	if !ok || info.Name == "" || stored.CatchUp(ctx) != nil { // without a quorum the write fails, too
+		return nil
+	}
+	obj := stored.Get(a.present.Group+"/"+a.resource, info.Namespace, info.Name)
+	if obj == nil {
+		return nil
+	}
+	o, _ := runtime.DefaultUnstructuredConverter.ToUnstructured(obj) // it takes every type of the API
+	return findObject(o, "spec", "selector")
+}
+
 // upgradeBody returns a body of the present version. One that is no object it returns as it is: a
 // JSON patch, or what the server will refuse in its own words.
-func (a alias) upgradeBody(body []byte, media string) []byte {
+func (a alias) upgradeBody(body []byte, media string, findSelector func() object) []byte {
 	text := body
 	if strings.HasSuffix(media, "yaml") {
 		var err error
@@ -90,7 +115,7 @@ func (a alias) upgradeBody(body []byte, media string) []byte {
 		}
 	}
 	isPatch := media == string(types.MergePatchType) || media == string(types.StrategicMergePatchType)
-	if out, ok := editJSON(text, func(o object) { a.upgradeObject(o, isPatch) }); ok {
+	if out, ok := editJSON(text, func(o object) { a.upgradeObject(o, isPatch, findSelector) }); ok {
 		return out
 	}
 	return body

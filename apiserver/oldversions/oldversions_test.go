@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/restmapper"
+	"k8s.io/client-go/scale"
 
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/servertest"
@@ -206,6 +207,96 @@ func TestDiscoveryHasTheOldVersionsLastAndNoObjectTwice(t *testing.T) {
 					t.Errorf("who goes through all kinds meets %s of %s", r.Name, g.Group.Name)
 				}
 			}
+		}
+	}
+}
+
+// Helm and Flux read an object under the name that has left their manifests, and delete it unless
+// it has their annotation.
+func TestWhoPrunesOneNameOfAnObjectIsToldToKeepIt(t *testing.T) {
+	f := servertest.Start(t)
+	const apps = "/apis/apps/v1/namespaces/default/"
+	for name, tt := range map[string]struct{ owner, keep string }{
+		"helm":   {"annotations: {meta.helm.sh/release-name: r}", `"helm.sh/resource-policy":"keep"`},
+		"flux":   {"labels: {kustomize.toolkit.fluxcd.io/name: k}", `"kustomize.toolkit.fluxcd.io/prune":"disabled"`},
+		"nobody": {"labels: {a: b}", ""},
+	} {
+		old := strings.NewReplacer("KIND", "Deployment", "{name: web}", "{name: "+name+", "+tt.owner+"}").Replace(oldWorkload)
+		present := strings.NewReplacer("extensions/v1beta1", "apps/v1", "\nspec:", "\nspec:\n  selector: {matchLabels: {app: web}}").Replace(old)
+		for _, step := range []struct{ manifest, writeAt, readAt, want string }{
+			{present, apps, extensions, tt.keep},
+			{old, extensions, apps, tt.keep},
+			{present, apps, apps, ""},
+		} {
+			c := f.Admin.Discovery().RESTClient()
+			err := c.Patch(types.ApplyPatchType).AbsPath(step.writeAt, "deployments", name).Param("fieldManager", name).Body([]byte(step.manifest)).Do(t.Context()).Error()
+			if err != nil {
+				t.Fatal(err)
+			}
+			raw, err := c.Get().AbsPath(step.readAt, "deployments", name).DoRaw(t.Context())
+			isKept := strings.Contains(string(raw), "resource-policy") || strings.Contains(string(raw), "/prune")
+			if err != nil || isKept != (step.want != "") || !strings.Contains(string(raw), step.want) {
+				t.Errorf("%s, written at %s and read at %s: got %s, %v; want %q", name, step.writeAt, step.readAt, raw, err, step.want)
+			}
+		}
+	}
+}
+
+func TestAnOldWorkloadKeepsItsSelectorWhenItsTemplateGainsALabel(t *testing.T) {
+	f := servertest.Start(t)
+	c := f.Admin.Discovery().RESTClient()
+	for _, kind := range []string{"Deployment", "DaemonSet", "ReplicaSet"} {
+		for i, r := range []*rest.Request{
+			c.Patch(types.ApplyPatchType), // creates it
+			c.Patch(types.ApplyPatchType),
+			c.Put().SetHeader("Content-Type", "application/yaml"),
+		} {
+			labels := []string{"{app: web}", "{app: web, a: b}", "{app: web, c: d}"}[i]
+			raw, err := r.AbsPath(extensions, strings.ToLower(kind)+"s", "web").Param("fieldManager", "test").
+				Body([]byte(strings.NewReplacer("KIND", kind, "{app: web}", labels).Replace(oldWorkload))).DoRaw(t.Context())
+			if err != nil || !strings.Contains(string(raw), `"selector":{"matchLabels":{"app":"web"}}`) {
+				t.Errorf("%s with %s: got %s, %v", kind, labels, raw, err)
+			}
+		}
+	}
+}
+
+func TestOldWorkloadsAreScaledAsKubectlDoesIt(t *testing.T) {
+	f := servertest.Start(t)
+	kinds := scale.NewDiscoveryScaleKindResolver(f.Admin.Discovery())
+	for _, kind := range []string{"Deployment", "ReplicaSet"} {
+		resource := schema.GroupVersionResource{Group: "extensions", Version: "v1beta1", Resource: strings.ToLower(kind) + "s"}
+		if err := create(t, f.Admin, extensions+resource.Resource, strings.Replace(oldWorkload, "KIND", kind, 1)).Error(); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := kinds.ScaleForResource(resource); err != nil || got.GroupVersion().String() != "autoscaling/v1" {
+			t.Errorf("the scale of %s is %v, %v", kind, got, err)
+		}
+		raw, err := f.Admin.Discovery().RESTClient().Patch(types.MergePatchType).AbsPath(extensions, resource.Resource, "web", "scale").
+			Body([]byte(`{"spec":{"replicas":3}}`)).DoRaw(t.Context())
+		if err != nil || !strings.Contains(string(raw), `"spec":{"replicas":3}`) {
+			t.Errorf("scale a %s: got %s, %v", kind, raw, err)
+		}
+	}
+}
+
+// A peer of an earlier release deletes every APIService with that label that it does not know.
+func TestTheAPIServicesOfOldVersionsAreNotAutoManagedAndComeBack(t *testing.T) {
+	f := servertest.Start(t)
+	c := f.Admin.Discovery().RESTClient()
+	for _, name := range []string{"v1beta1.extensions", "v1beta1.networking.k8s.io", "v1beta1.extensions"} {
+		path := "/apis/apiregistration.k8s.io/v1/apiservices/" + name
+		var raw []byte
+		servertest.Eventually(t, name, func() bool {
+			var err error
+			raw, err = c.Get().AbsPath(path).DoRaw(t.Context())
+			return err == nil
+		})
+		if strings.Contains(string(raw), "automanaged") {
+			t.Errorf("%s is auto-managed", name)
+		}
+		if err := c.Delete().AbsPath(path).Do(t.Context()).Error(); err != nil {
+			t.Fatal(err)
 		}
 	}
 }
