@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/restmapper"
 	"sigs.k8s.io/yaml"
 
+	"skein.dev/skein/apiserver/oldversions"
 	"skein.dev/skein/apiserver/servertest"
 )
 
@@ -143,6 +144,9 @@ func everyKind(t *testing.T, f *servertest.Server) (all []sample) {
 		samples += "\n---\n" + string(raw)
 	}
 	missing := creatable(groups)
+	for _, gv := range oldversions.GroupVersions() { // other names of kinds that have samples
+		maps.DeleteFunc(missing, func(resource string, _ bool) bool { return strings.HasPrefix(resource, gv.String()+" ") })
+	}
 	defer func() {
 		for resource := range missing {
 			t.Errorf("no sample of %s", resource)
