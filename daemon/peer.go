@@ -76,7 +76,7 @@ type peer struct {
 	programs        *upgrade.Server // replaces the program of this peer, and passes on what is for others
 	sched           *sched.Scheduler
 	control         *controllers.Controllers
-	announcer       *announce.Announcer // of addresses of pools; nil: the peer runs no pods
+	announcer       *announce.Announcer // of addresses of pools and of the API
 	schedMetrics    *metrics.Common     // of the scheduler's process and requests
 	controlMetrics  *metrics.Common     // likewise, of the controllers
 	backups         *backup.Keeper
@@ -92,7 +92,7 @@ type peer struct {
 // from membership on is a client of the API. What was opened is closed if a step fails.
 func (p *peer) makeParts(ctx context.Context) error {
 	for _, step := range []func(context.Context) error{
-		p.openPort, p.openStore, p.makeGossip, p.makeAPI, p.makeMembership, p.makeOwnNode, p.makeRoles, p.makeBackups,
+		p.openPort, p.openStore, p.makeGossip, p.makeAPI, p.makeMembership, p.makeOwnNode, p.makeAnnouncer, p.makeRoles, p.makeBackups,
 	} {
 		if err := step(ctx); err != nil {
 			p.close(ctx)
@@ -333,9 +333,6 @@ func (p *peer) makeOwnNode(ctx context.Context) error {
 	}
 	p.workers.images = p.exchange.ImportedHandler()
 	if err := p.makeIngress(ctx); err != nil {
-		return err
-	}
-	if err := p.makeAnnouncer(ctx); err != nil {
 		return err
 	}
 	if err := p.makeNode(ctx, p.newKits); err != nil {

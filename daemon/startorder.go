@@ -54,10 +54,9 @@ func (p *peer) listParts() []Part {
 		Part{Name: "vip", Run: p.followVIP, Restart: true},                       // before the announcer: it serves the address until that is given back
 		Part{Name: "ease", Run: keepHeapSmall(p.log, p.api.Rest), Restart: true}, // after the start: what that took goes back to the system
 		Part{Name: "goodbye", Run: p.sayGoodbye},                                 // while the others can still hear it
+		// After goodbye: stopping, it gives addresses back before the others take them from a peer that is gone.
+		Part{Name: "announcer", Run: p.announcer.Run, Restart: true},
 	)
-	if p.announcer != nil { // after goodbye: stopping, it gives addresses back before the others take them from a peer that is gone
-		parts = append(parts, Part{Name: "announcer", Run: p.announcer.Run, Restart: true})
-	}
 	for i := range parts {
 		parts[i].Report, parts[i].Note = p.troubles.reporterFor(parts[i].Name), p.failures.reporterFor(parts[i].Name)
 	}

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -130,44 +131,48 @@ func (p *peer) followVIP(ctx context.Context) error {
 	defer p.proxyVIP(netip.Addr{}) // while the daemon is away, programs of this machine must get to another
 	changed := make(chan struct{}, 1)
 	watching.Go(func() { p.signalChanges(ctx, setting.Key(setting.VIP), changed) })
+	var retry <-chan time.Time // nil unless the certificate is out of date
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
+		case <-retry:
 		}
 		vip := setting.FindVIP(p.store.Local())
-		err := p.certifyVIP(ctx, vip)
-		p.proxyVIP(vip)
-		if p.announcer != nil {
-			p.announcer.Wake()
+		var err error
+		if p.saveVIP(ctx, vip) || vip.IsValid() || retry != nil {
+			err = p.certs.renewDue(ctx)
 		}
-		if err != nil {
-			return err
+		p.proxyVIP(vip)
+		p.announcer.Wake()
+		if err != nil && retry == nil { // to return it would close the address while the announcer answers for it
+			p.log.ErrorContext(ctx, "cannot renew the API's certificate for its virtual address, trying again", "err", err)
+		}
+		if retry = nil; err != nil {
+			retry = time.After(certifyAgain)
 		}
 	}
 }
 
-// certifyVIP puts the address into the API's certificate, and into the record, by which the next
-// start knows it before it has a store.
-func (p *peer) certifyVIP(ctx context.Context, vip netip.Addr) error {
+// certifyAgain is the pause after a failure to put the virtual address into the certificate.
+const certifyAgain = 5 * time.Second
+
+// saveVIP puts the address into the record, from which certificates are made and by which the next
+// start knows it before it has a store. It reports whether that had another.
+func (p *peer) saveVIP(ctx context.Context, vip netip.Addr) bool {
 	p.certs.renewing.Lock()
+	defer p.certs.renewing.Unlock()
 	p.recordMu.Lock()
-	var err error
-	changed := p.record.VIP != vip
-	if changed {
-		p.record.VIP = vip
-		err = p.record.write(p.DataDir)
+	defer p.recordMu.Unlock()
+	if p.record.VIP == vip {
+		return false
 	}
-	p.recordMu.Unlock()
-	p.certs.renewing.Unlock()
-	if err != nil { // the next start finds it in the store
+	p.record.VIP = vip
+	if err := p.record.write(p.DataDir); err != nil { // the next start finds it in the store
 		p.log.WarnContext(ctx, "the virtual address of the API was not saved", "err", err)
 	}
-	if !changed && !vip.IsValid() {
-		return nil
-	}
-	return p.certs.renewDue(ctx)
+	return true
 }
 
 // proxyVIP has the kernel lead connections to the virtual address to this peer's own API. Each peer

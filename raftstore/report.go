@@ -122,6 +122,7 @@ func (s *Store) handleReport(ctx context.Context, from member.ServerID, rep deci
 		return s.handleWitnessReport(from, rep), nil
 	}
 	s.reports.Add(from, rep, s.raft.CommitIndex(), time.Now(), 2*s.cfg.Timing.RoleTimeout)
+	s.calls.recordFrozen(from, rep.Frozen)
 	s.reported.wakeAll()
 	switch {
 	case s.hasWrongData(ctx, from, rep):

@@ -277,7 +277,7 @@ func (s *Store) handleCall(ctx context.Context, from member.ServerID, kind callK
 	if !isCallAllowed(kind, from, s.cfg.ServerID) {
 		return nil, errRefused
 	}
-	s.calls.recordCall(from)
+	s.calls.recordCall(from, kind)
 	switch kind {
 	case callPing:
 		return s.reads.replyToPing(payload)

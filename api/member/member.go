@@ -68,6 +68,17 @@ type Peer struct {
 	Seen time.Time
 }
 
+// Contact is what a peer's store knows of its connection with another peer. Times are by this peer's
+// clock; zero: never.
+type Contact struct {
+	// Address is the host:port at which the store dials the peer.
+	Address string
+	// Heard is when its last message came, Read when it last asked for a linearizable read.
+	Heard, Read time.Time
+	// Frozen says that its replica stands still, and none of its reads succeeds.
+	Frozen bool
+}
+
 // LogEnd is the position of the last entry in the log of a peer's store.
 type LogEnd struct {
 	Term  uint64 `json:"term"`

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -48,13 +49,15 @@ type Config struct {
 	// Own are the machine's addresses in the cluster.
 	Own []netip.Addr
 	// Contacts returns when the store last heard from the peers that it should hear from, and
-	// whether this peer is its leader. One that is overdue is probed at the TCP port Port. Without
-	// Contacts the addresses of a lost peer move only when its Node is not Ready.
-	Contacts func() (map[member.Name]time.Time, bool)
-	Port     uint16
+	// whether this peer is its leader. Without it the addresses of a lost peer move only when its
+	// Node is not Ready.
+	Contacts func() (map[member.Name]member.Contact, bool)
+	// Dial connects to a peer that is overdue. Default: that of a net.Dialer.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Announcer answers for the addresses that are this peer's.
+// Announcer answers for the addresses that are this peer's. On a peer without a Node it answers for
+// none, and only finds silent peers.
 type Announcer struct {
 	cfg      Config
 	log      *slog.Logger
@@ -74,6 +77,9 @@ type Announcer struct {
 func New(c Config) (*Announcer, error) {
 	if c.Kit.Informers == nil || c.Store == nil || c.View == nil {
 		return nil, errors.New("announce: Kit.Informers, Store and View are needed")
+	}
+	if c.Dial == nil {
+		c.Dial = (&net.Dialer{}).DialContext
 	}
 	core, endpoints, pools := c.Kit.Informers.Core().V1(), c.Kit.Informers.Discovery().V1().EndpointSlices().Informer(), addresspool.Informer(c.Kit.Informers)
 	if err := component.IndexSlices(endpoints); err != nil {
@@ -150,7 +156,7 @@ const (
 
 // answerForAddresses has this peer answer for what is its own until ctx ends or no address is left.
 func (a *Announcer) answerForAddresses(ctx context.Context) error {
-	w, err := a.cfg.Store.Watch(ownerKeys, false, a.cfg.Store.Local().Revision())
+	w, err := a.cfg.Store.Watch(OwnerKeys, false, a.cfg.Store.Local().Revision())
 	if err != nil {
 		return fmt.Errorf("watch the owners of addresses: %w", err)
 	}

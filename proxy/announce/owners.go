@@ -12,22 +12,27 @@ import (
 	"skein.dev/skein/proxy/owner"
 )
 
-// ownerKeys are one key for each address that a peer answers for. The value is the peer's name and,
-// for humans, since when.
-const ownerKeys = "/skein/address-owners/"
+// OwnerKeys are one key for each address that a peer answers for. The value is the peer's name;
+// for humans, since when; and [owner.Record.Lease], which older programs neither write nor read.
+const OwnerKeys = "/skein/address-owners/"
+
+const leaseField = " lease="
 
 // changeWithin bounds one change of a record. Leases are renewed meanwhile.
 const changeWithin = 2 * time.Second
 
 func readRecords(v store.View) map[netip.Addr]owner.Record {
 	out := map[netip.Addr]owner.Record{}
-	for kv := range v.Ascend(ownerKeys, "") {
-		a, err := netip.ParseAddr(strings.TrimPrefix(kv.Key, ownerKeys))
+	for kv := range v.Ascend(OwnerKeys, "") {
+		a, err := netip.ParseAddr(strings.TrimPrefix(kv.Key, OwnerKeys))
 		if err != nil {
 			continue // one of silentKeys
 		}
 		name, _, _ := strings.Cut(string(kv.Value), " ")
-		out[a] = owner.Record{Peer: member.Name(name), Revision: int64(kv.ModRevision)}
+		_, text, _ := strings.Cut(string(kv.Value), leaseField)
+		text, _, _ = strings.Cut(text, " ")
+		lease, _ := time.ParseDuration(text) // zero if there is none
+		out[a] = owner.Record{Peer: member.Name(name), Revision: int64(kv.ModRevision), Lease: lease}
 	}
 	return out
 }
@@ -78,10 +83,10 @@ func (a *Announcer) carryOut(ctx context.Context, ops []owner.Op) {
 }
 
 func (a *Announcer) proposeOwner(ctx context.Context, op owner.Op) {
-	key, asked := ownerKeys+op.Address.String(), time.Now()
+	key, asked := OwnerKeys+op.Address.String(), time.Now()
 	write := store.Op{Key: key, Delete: op.Release}
 	if !op.Release {
-		write.Value = []byte(string(a.cfg.Kit.Peer) + " " + asked.Format(time.RFC3339Nano))
+		write.Value = []byte(string(a.cfg.Kit.Peer) + " " + asked.Format(time.RFC3339Nano) + leaseField + op.Lease.String())
 	}
 	r, err := a.cfg.Store.Propose(ctx, store.Txn{Compare: []store.Compare{{Key: key, ModRevision: store.Revision(op.Revision)}}, Ops: []store.Op{write}})
 	if err != nil {

@@ -3,8 +3,6 @@ package announce
 import (
 	"context"
 	"errors"
-	"net"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -22,7 +20,7 @@ import (
 // silentKeys are one key for each peer that the store's leader has found silent. When the peer is
 // back it sets the value to isBack, and after holdDown it deletes the key.
 const (
-	silentKeys = ownerKeys + "silent/"
+	silentKeys = OwnerKeys + "silent/"
 	isBack     = "back"
 )
 
@@ -34,10 +32,14 @@ const (
 	// A probe is so many attempts to connect, one in each probePause.
 	probeAttempts = 3
 	probePause    = 150 * time.Millisecond
+	// maxMisses is in how many looks in a row the leader may miss a peer that takes connections:
+	// with otherOverdue, 5 s. Looks are counted and not time, so that neither a new leader nor one that
+	// has stalled accuses anybody at once, and a new owner has the time to begin reading.
+	maxMisses = int((5*time.Second - otherOverdue) / owner.RenewEvery)
 	// electionWithin is how long a follower that has found its leader silent waits to be the next.
 	electionWithin = 1500 * time.Millisecond
-	// holdDown is how long a peer that is back leaves its addresses to others: with a loose cable it
-	// must not take them back each time.
+	// holdDown is how long all reads of a peer that is back must succeed before it takes addresses
+	// again: with a loose cable it must not take them back each time.
 	holdDown = 10 * time.Second
 )
 
@@ -52,50 +54,89 @@ func readSilent(v store.View) (silent, back []member.Name) {
 	return silent, back
 }
 
+// suspect is a peer that the store misses.
+type suspect struct {
+	name    member.Name
+	address string
+	// stuck says that it was missed maxMisses times: whether it takes connections does not matter.
+	stuck bool
+}
+
 // findSilentPeers probes the peers that the store misses, until ctx ends.
 func (a *Announcer) findSilentPeers(ctx context.Context) {
 	var probing sync.Map // names of peers
 	var probes sync.WaitGroup
 	defer probes.Wait()
-	backSince := time.Now()
-	for sleep.For(ctx, owner.RenewEvery) == nil {
-		for _, p := range a.listOverdue() {
-			if _, already := probing.LoadOrStore(p.Name, true); !already {
+	var suspects []suspect
+	var misses map[member.Name]int
+	for wellSince := time.Now(); sleep.For(ctx, owner.RenewEvery) == nil; {
+		suspects, misses = a.listSuspects(misses)
+		for _, p := range suspects {
+			if _, already := probing.LoadOrStore(p.name, true); !already {
 				probes.Go(func() {
-					defer probing.Delete(p.Name)
+					defer probing.Delete(p.name)
 					a.recordIfSilent(ctx, p)
 				})
 			}
 		}
 		switch own := a.cfg.Store.Local().Get(silentKeys + string(a.cfg.Kit.Peer)); {
 		case own == nil:
+		case !a.canRead(ctx, owner.LeaseTime): // it would lose each address again that it took
+			wellSince = time.Now()
 		case string(own.Value) != isBack:
 			a.changeSilent(ctx, own, store.Op{Key: own.Key, Value: []byte(isBack)})
-			backSince = time.Now()
-		case time.Since(backSince) >= holdDown:
+			wellSince = time.Now()
+		case time.Since(wellSince) >= holdDown:
 			a.changeSilent(ctx, own, store.Op{Key: own.Key, Delete: true})
 		}
 	}
 }
 
-// listOverdue returns the peers that could have addresses, that the store should have heard from,
-// and that are not on record as silent.
-func (a *Announcer) listOverdue() (out []member.Peer) {
-	contacts, _ := a.cfg.Contacts()
+// canRead reports whether a linearizable read succeeds in time.
+func (a *Announcer) canRead(ctx context.Context, within time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	_, err := a.cfg.Store.Current(ctx)
+	return err == nil
+}
+
+// listSuspects returns the peers that could have addresses, that the store misses, and that are
+// not on record as silent. misses are those of the last call with this look added.
+func (a *Announcer) listSuspects(before map[member.Name]int) (out []suspect, misses map[member.Name]int) {
+	contacts, leads := a.cfg.Contacts()
 	view := a.cfg.Store.Local()
 	silent, _ := readSilent(view)
-	for name, last := range contacts {
-		since := time.Since(last)
-		if since < ownerOverdue || slices.Contains(silent, name) || since < otherOverdue && !isOwner(view, name) {
+	misses = map[member.Name]int{}
+	for name, c := range contacts {
+		owns := isOwner(view, name)
+		overdue := time.Since(c.Heard) >= otherOverdue || owns && time.Since(c.Heard) >= ownerOverdue
+		missed := leads && isMissed(c, owns)
+		if !overdue && !missed || slices.Contains(silent, name) || !a.isRunning(name) {
 			continue
 		}
-		nodes, _ := a.nodes.List(labels.Everything()) // an informer's lister does not fail
-		c := owner.Cluster{Nodes: nodes, Peers: a.cfg.View.Peers()}
-		if slices.Contains(c.ListRunning(), name) {
-			out = append(out, *member.Find(c.Peers, string(name)))
+		if missed {
+			misses[name] = before[name] + 1
+		}
+		if stuck := misses[name] > maxMisses; stuck || overdue {
+			out = append(out, suspect{name, c.Address, stuck})
 		}
 	}
-	return out
+	return out, misses
+}
+
+// isMissed reports whether the leader's contact with a peer shows that it has no lease, or, if it
+// owns nothing, that it could not take an address.
+func isMissed(c member.Contact, owns bool) bool {
+	last := c.Heard
+	if owns {
+		last = c.Read
+	}
+	return c.Frozen || time.Since(last) >= otherOverdue
+}
+
+func (a *Announcer) isRunning(name member.Name) bool {
+	nodes, _ := a.nodes.List(labels.Everything()) // an informer's lister does not fail
+	return slices.Contains(owner.Cluster{Nodes: nodes, Peers: a.cfg.View.Peers()}.ListRunning(), name)
 }
 
 func isOwner(v store.View, name member.Name) bool {
@@ -107,28 +148,47 @@ func isOwner(v store.View, name member.Name) bool {
 	return false
 }
 
-// recordIfSilent puts a peer on record as silent if it takes no connection. Only the leader does:
-// peers that do not reach each other would accuse one another, and who does not reach the leader
-// has no lease anyway. A follower probes its leader all the same, to know by the end of the
-// election.
-func (a *Announcer) recordIfSilent(ctx context.Context, p member.Peer) {
-	key := silentKeys + string(p.Name)
+// recordIfSilent puts a peer on record as silent if it is stuck or takes no connection. Only the
+// leader does: peers that do not reach each other would accuse one another, and who does not reach
+// the leader has no lease anyway. A follower probes its leader all the same, to know by the end of
+// the election.
+//
+// The leader reads before and after the probe. If it is cut off itself every probe fails, and what it
+// proposed then would be committed when it is back.
+func (a *Announcer) recordIfSilent(ctx context.Context, p suspect) {
+	key := silentKeys + string(p.name)
 	before := a.cfg.Store.Local().Get(key)
-	if len(p.Addresses) == 0 || takesConnections(ctx, netip.AddrPortFrom(p.Addresses[0], a.cfg.Port)) || ctx.Err() != nil {
+	if _, leads := a.cfg.Contacts(); leads && !a.canRead(ctx, ownerOverdue) {
 		return
 	}
+	if !p.stuck && (p.address == "" || a.takesConnections(ctx, p.address)) {
+		return
+	}
+	if !a.waitToLead(ctx) || !a.canRead(ctx, ownerOverdue) {
+		return
+	}
+	contacts, leads := a.cfg.Contacts()
+	c, known := contacts[p.name]
+	still := time.Since(c.Heard) >= ownerOverdue
+	if p.stuck {
+		still = isMissed(c, isOwner(a.cfg.Store.Local(), p.name))
+	}
+	if leads && known && still && a.changeSilent(ctx, before, store.Op{Key: key, Value: []byte(time.Now().Format(time.RFC3339))}) {
+		a.log.InfoContext(ctx, "a peer is silent, others answer for its addresses", "peer", p.name)
+	}
+}
+
+// waitToLead reports whether this peer leads the store, or does within electionWithin.
+func (a *Announcer) waitToLead(ctx context.Context) bool {
 	for began := time.Now(); time.Since(began) < electionWithin; {
-		if contacts, leads := a.cfg.Contacts(); leads {
-			if last, known := contacts[p.Name]; known && time.Since(last) >= ownerOverdue &&
-				a.changeSilent(ctx, before, store.Op{Key: key, Value: []byte(time.Now().Format(time.RFC3339))}) {
-				a.log.InfoContext(ctx, "a peer is silent, others answer for its addresses", "peer", p.Name)
-			}
-			return
+		if _, leads := a.cfg.Contacts(); leads {
+			return true
 		}
 		if sleep.For(ctx, soon) != nil {
-			return
+			break
 		}
 	}
+	return false
 }
 
 // changeSilent changes the record of a silent peer if that is still as before (nil: there is
@@ -150,7 +210,7 @@ func (a *Announcer) changeSilent(ctx context.Context, before *store.KeyValue, op
 // takesConnections reports whether a TCP connection to the address comes about. That is the work of
 // the kernel there, which a machine does in time however busy it is. Each attempt begins when the
 // pause after the last one is over, so a stall of this process spoils only one.
-func takesConnections(ctx context.Context, at netip.AddrPort) bool {
+func (a *Announcer) takesConnections(ctx context.Context, address string) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
@@ -158,7 +218,7 @@ func takesConnections(ctx context.Context, at netip.AddrPort) bool {
 	answers := make(chan bool, probeAttempts)
 	for range probeAttempts {
 		attempts.Go(func() {
-			if c, err := (&net.Dialer{}).DialContext(ctx, "tcp", at.String()); err == nil {
+			if c, err := a.cfg.Dial(ctx, "tcp", address); err == nil {
 				_ = c.Close() // nothing was said
 				answers <- true
 			} else if errors.Is(err, syscall.ECONNREFUSED) {

@@ -6,7 +6,7 @@
 // [LeaseTime] from when the read began. Who stops answering by itself deletes the record after that,
 // and the next peer may begin at once. If the peer is lost, another one overwrites the record: from
 // then on no read allows the old one anything, and the new one begins when the last lease has
-// certainly run out, after [TakeoverWait].
+// certainly run out. How long a lease is the record says, for during an upgrade peers may differ.
 //
 // Its invariant: no two peers answer for one address at a time, whatever messages are late or lost
 // and whatever the peers believe of each other. The test of this package plays it through.
@@ -25,21 +25,29 @@ import (
 const (
 	// LeaseTime is for how long a peer may answer after it began to read that it is the owner. An
 	// election of the store's leader takes longer. The owner then answers nobody for a moment, which
-	// costs little: it stays the owner, and who knows the way goes on. All peers must have the same.
+	// costs little: it stays the owner, and who knows the way goes on.
 	LeaseTime = 700 * time.Millisecond
 	// RenewEvery is how often an owner reads.
 	RenewEvery = LeaseTime / 4
-	// TakeoverWait is how long after it replaced a lost owner a peer begins to answer. Clocks may
-	// differ by a twentieth in speed, and between the last look at the lease and the answer that
-	// is sent a moment may pass.
-	TakeoverWait = LeaseTime + LeaseTime/20 + 100*time.Millisecond
+	// FormerLeaseTime is the lease of programs that did not write theirs into the record.
+	FormerLeaseTime = 2 * time.Second
 )
+
+// takeoverWait returns how long after it replaced a lost owner a peer begins to answer. Clocks may
+// differ by a twentieth in speed, and between the last look at the lease and the answer that is
+// sent a moment may pass.
+func takeoverWait(lease time.Duration) time.Duration {
+	return lease + lease/20 + 100*time.Millisecond
+}
 
 // Record is the store's record of an address: its owner, and the revision of the record. The zero
 // value stands for none.
 type Record struct {
 	Peer     member.Name
 	Revision int64
+	// Lease is the longest of its owner and of those that were overwritten since the address was last
+	// given back: one of them may still answer. Zero means [FormerLeaseTime].
+	Lease time.Duration
 }
 
 // Op is a change of one record, to be made only if it has this revision still; 0: if there is none.
@@ -48,6 +56,8 @@ type Op struct {
 	Revision int64
 	// Release deletes the record; else it is to name this peer.
 	Release bool
+	// Lease is that of the new record.
+	Lease time.Duration
 }
 
 // Facts are what a plan depends on.
@@ -105,7 +115,10 @@ func (m *Machine) Plan(f Facts, now time.Time) []Op {
 
 func (m *Machine) planAddress(a netip.Addr, want member.Name, f Facts, now time.Time) (Op, bool) {
 	r, h := f.Records[a], m.held[a]
-	op := Op{Address: a, Revision: r.Revision}
+	op := Op{Address: a, Revision: r.Revision, Lease: LeaseTime}
+	if r.Revision != 0 {
+		op.Lease = max(LeaseTime, cmp.Or(r.Lease, FormerLeaseTime))
+	}
 	switch {
 	case r.Peer == m.self && h == nil:
 		return op, true // of an earlier life of this peer, or written by a request that seemed to fail
@@ -128,7 +141,7 @@ func (m *Machine) planAddress(a netip.Addr, want member.Name, f Facts, now time.
 func (m *Machine) Took(op Op, revision int64, asked, now time.Time) {
 	h := &holding{revision: revision, from: asked, until: asked.Add(LeaseTime)}
 	if op.Revision != 0 {
-		h.from = now.Add(TakeoverWait)
+		h.from = now.Add(takeoverWait(op.Lease))
 	}
 	m.held[op.Address] = h
 }
@@ -136,7 +149,7 @@ func (m *Machine) Took(op Op, revision int64, asked, now time.Time) {
 // Renew takes in the records that a linearizable read has shown, which began at asked.
 func (m *Machine) Renew(records map[netip.Addr]Record, asked time.Time) {
 	for a, h := range m.held {
-		if until := asked.Add(LeaseTime); records[a] == (Record{m.self, h.revision}) && until.After(h.until) {
+		if r, until := records[a], asked.Add(LeaseTime); r.Peer == m.self && r.Revision == h.revision && until.After(h.until) {
 			h.until = until
 		}
 	}

@@ -32,6 +32,7 @@ type peer struct {
 	speed   float64 // of its clock
 	replica int     // how much of the history it has
 	busy    bool    // it waits for a write
+	former  bool    // it has the program with the longer lease
 }
 
 type read struct {
@@ -57,6 +58,7 @@ func newWorld(t *rapid.T) *world {
 	for _, n := range names {
 		w.peers[n] = &peer{Machine: owner.New(n), speed: rapid.Float64Range(0.98, 1.02).Draw(t, "speed")}
 	}
+	w.peers["c"].former = rapid.Bool().Draw(t, "during an upgrade")
 	return w
 }
 
@@ -101,6 +103,9 @@ func (w *world) plan(n, want member.Name, present []member.Name) {
 		facts.Want[address] = want
 	}
 	for _, op := range p.Plan(facts, w.clock(n)) {
+		if p.former {
+			op.Lease = owner.FormerLeaseTime
+		}
 		w.writes, p.busy = append(w.writes, write{by: n, life: p.life, asked: w.clock(n), op: op}), true
 	}
 }
@@ -113,7 +118,10 @@ func (w *world) commit(i int) {
 		return
 	}
 	o.revision = int64(len(w.history))
-	next := owner.Record{Peer: o.by, Revision: o.revision}
+	next := owner.Record{Peer: o.by, Revision: o.revision, Lease: o.op.Lease}
+	if w.peers[o.by].former {
+		next.Lease = 0
+	}
 	if o.op.Release {
 		next = owner.Record{}
 	}
@@ -169,6 +177,9 @@ func (w *world) answerRead(i int) {
 	r := w.reads[i]
 	w.reads = slices.Delete(w.reads, i, i+1)
 	if p := w.peers[r.by]; p.life == r.life {
+		if p.former {
+			r.asked = r.asked.Add(owner.FormerLeaseTime - owner.LeaseTime)
+		}
 		p.Renew(map[netip.Addr]owner.Record{address: r.record}, r.asked)
 	}
 }
@@ -231,5 +242,35 @@ func TestTwoPeersNeverAnswerForOneAddress(t *testing.T) {
 	})
 	if answered == 0 || moved == 0 {
 		t.Errorf("a peer answered %d times, addresses moved %d times: nothing was tested", answered, moved)
+	}
+}
+
+func TestTheLongerLeaseOfAnOlderProgramIsWaitedFor(t *testing.T) {
+	for rule, tt := range map[string]struct {
+		lease      time.Duration
+		successors int
+		want       bool
+	}{
+		"not if the record names a short one":    {lease: owner.LeaseTime, successors: 1, want: true},
+		"if the record names none":               {successors: 1},
+		"also by the successor of its successor": {successors: 2},
+	} {
+		t.Run(rule, func(t *testing.T) {
+			now, r := time.Now(), owner.Record{Peer: "lost", Revision: 1, Lease: tt.lease}
+			var m *owner.Machine
+			for _, n := range names[:tt.successors] {
+				m = owner.New(n)
+				op := m.Plan(owner.Facts{Records: map[netip.Addr]owner.Record{address: r}, Want: map[netip.Addr]member.Name{address: n}}, now)[0]
+				r = owner.Record{Peer: n, Revision: r.Revision + 1, Lease: op.Lease}
+				m.Took(op, r.Revision, now, now)
+			}
+			answersAfter := func(d time.Duration) bool {
+				m.Renew(map[netip.Addr]owner.Record{address: r}, now.Add(d))
+				return m.MayAnswer(address, now.Add(d))
+			}
+			if early, late := answersAfter(owner.FormerLeaseTime), answersAfter(2200*time.Millisecond); early != tt.want || !late {
+				t.Errorf("answers after 2 s: %t, after 2.2 s: %t; want %t, true", early, late, tt.want)
+			}
+		})
 	}
 }

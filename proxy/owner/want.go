@@ -13,6 +13,7 @@ import (
 	"skein.dev/skein/api/addresspool"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/status"
 )
 
 // Choose returns the peer to answer for an address, "" if there is none. Each address has an order
@@ -120,6 +121,9 @@ func (c Cluster) chooseForVIP(running []member.Name) member.Name {
 	}
 	for _, peers := range [][]member.Name{c.ListPresent(), without(running, c.Silent), running} {
 		peers = slices.DeleteFunc(slices.Clone(peers), cannot)
+		if better := slices.DeleteFunc(slices.Clone(peers), c.hidesClients); len(better) > 0 {
+			peers = better
+		}
 		if slices.Contains(peers, c.VIPOwner) {
 			return c.VIPOwner
 		}
@@ -128,6 +132,14 @@ func (c Cluster) chooseForVIP(running []member.Name) member.Name {
 		}
 	}
 	return ""
+}
+
+// hidesClients reports whether a peer forwards in user space. Its API then sees the peer itself as
+// the client at the virtual address, and no worker can join there.
+func (c Cluster) hidesClients(p member.Name) bool {
+	return slices.ContainsFunc(c.findNode(p).Status.Conditions, func(is corev1.NodeCondition) bool {
+		return is.Type == status.UserspaceProxy && is.Status == corev1.ConditionTrue
+	})
 }
 
 // mayAnswer reports whether clients of the service can be sent to the peer.

@@ -13,6 +13,7 @@ import (
 	"skein.dev/skein/api/addresspool"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/status"
 	"skein.dev/skein/proxy/owner"
 )
 
@@ -104,6 +105,11 @@ func TestTheAddressOfTheAPIStaysWhereItIsWhileItCan(t *testing.T) {
 			n.Status.Conditions = nil
 		}
 	}
+	inUserspace := func(nodes ...*corev1.Node) {
+		for _, n := range nodes {
+			n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: status.UserspaceProxy, Status: corev1.ConditionTrue})
+		}
+	}
 	for rule, tt := range map[string]struct {
 		edit         func(c *owner.Cluster, owner int)
 		stays, never bool
@@ -115,6 +121,8 @@ func TestTheAddressOfTheAPIStaysWhereItIsWhileItCan(t *testing.T) {
 		"not with the one that is unready":  {edit: func(c *owner.Cluster, i int) { c.Nodes[i].Status.Conditions = nil }},
 		"not with one that stops":           {edit: func(c *owner.Cluster, i int) { c.Peers[i].State = member.Stopped }},
 		"not with one that users leave out": {edit: func(c *owner.Cluster, i int) { c.Nodes[i].Labels[corev1.LabelNodeExcludeBalancers] = "" }},
+		"not with one in user space":        {edit: func(c *owner.Cluster, i int) { inUserspace(c.Nodes[i]) }},
+		"unless all are":                    {edit: func(c *owner.Cluster, _ int) { inUserspace(c.Nodes...) }, stays: true},
 		"with none of another family":       {edit: func(c *owner.Cluster, _ int) { c.VIP = netip.MustParseAddr("2001:db8::1") }, never: true},
 	} {
 		t.Run(rule, func(t *testing.T) {

@@ -3,6 +3,7 @@ package e2e_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -10,6 +11,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"skein.dev/skein/network/ns"
 )
 
 // askAPIOutside has kubectl, on a machine outside of the cluster, ask the current context of the
@@ -22,16 +27,33 @@ func askAPIOutside(kubeconfig string, flags ...string) error {
 	return nil
 }
 
-// measureTakeover cuts off the peer that answers for an address, and fails if another one answers
-// before that has fallen silent.
-func measureTakeover(t *testing.T, a netip.Addr, lost string) {
+// cutBridge is the bridge to which the lab moves the first peers that it cuts off.
+const cutBridge = "cut1"
+
+// addCutBridge makes it before the lab does, with a hardware address that stays when a peer comes.
+func addCutBridge(t *testing.T) {
 	t.Helper()
+	attrs := netlink.NewLinkAttrs()
+	attrs.Name, attrs.Flags, attrs.HardwareAddr = cutBridge, net.FlagUp, net.HardwareAddr{0x02, 0, 'c', 'u', 't', '1'}
+	if err := ns.Do(fabric(), func() error { return netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: new(false)}) }); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// measureTakeover cuts off the peer that answers for an address, and fails if another one answers
+// before that has fallen silent. It reports whether the old one was heard behind the cut at all.
+func measureTakeover(t *testing.T, a netip.Addr, lost string) bool {
+	t.Helper()
+	addCutBridge(t)
 	led := leader(t) == lost
 	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
 	defer cancel()
 	var old string
 	var cut, last, first time.Time // the last answers of the old owner in the mesh and behind the cut, and the first of the new one
 	heard, results := make(chan struct{}), make(chan error, 2)
+	go func() { // from before the cut on: the lease may be over when the command that cuts has ended
+		results <- neighbors(ctx, cutBridge, a, func(at time.Time, _ string) bool { last = at; return true })
+	}()
 	go func() {
 		results <- neighbors(ctx, "mesh", a, func(at time.Time, who string) bool {
 			if old == "" {
@@ -54,9 +76,6 @@ func measureTakeover(t *testing.T, a netip.Addr, lost string) {
 		t.Fatalf("nobody answers for %s", a)
 	}
 	skein(t, "lab", "cut", lost)
-	go func() {
-		results <- neighbors(ctx, "cut1", a, func(at time.Time, _ string) bool { last = at; return true })
-	}()
 	for range 2 {
 		if err := <-results; err != nil {
 			t.Fatal(err)
@@ -66,6 +85,7 @@ func measureTakeover(t *testing.T, a netip.Addr, lost string) {
 		t.Errorf("%s answered until %v after the cut, another peer from %v on", lost, last.Sub(cut), first.Sub(cut))
 	}
 	t.Logf("after the cut %s (the store's leader: %t) answered for %v, another peer after %v", lost, led, max(0, last.Sub(cut)), first.Sub(cut))
+	return !last.IsZero()
 }
 
 func TestTheAPIAnswersAtItsVirtualAddressWhicheverPeerIsLost(t *testing.T) {
@@ -87,12 +107,16 @@ func TestTheAPIAnswersAtItsVirtualAddressWhicheverPeerIsLost(t *testing.T) {
 	ask := func() error { return askAPIOutside(kubeconfig) }
 	eventually(t, "the API at its virtual address", 10*time.Second, ask)
 
+	heard := false
 	for range 3 {
 		lost := answerer(t, vip)
-		measureTakeover(t, vip, lost)
+		heard = measureTakeover(t, vip, lost) || heard
 		eventually(t, "the API after the loss of "+lost, 10*time.Second, ask)
 		skein(t, "lab", "heal")
 		healthy(t)
+	}
+	if !heard {
+		t.Error("no owner was heard behind the cut: two at a time would not have been seen")
 	}
 
 	lost := answerer(t, vip)

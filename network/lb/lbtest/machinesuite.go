@@ -22,6 +22,7 @@ func (a Adapter) Run(t *testing.T, v6 bool) {
 		{"ports of all addresses leave the loopback to the machine", testLoopback},
 		{"no front takes an address that the peer serves itself", testOwnAddresses},
 		{"no front takes the ports of the mesh at any address of the machine", testMeshPorts},
+		{"a port of the mesh on the machine itself may be a backend", testOwnPortAsBackend},
 		{"the address of a front does not become the machine's", testForeignAddress},
 		{"a front may be at an address of the machine", testFrontOnMachine},
 		{"a backend may be on the machine itself", testBackendOnMachine},
@@ -119,6 +120,16 @@ func testMeshPorts(t *testing.T, m *Machine) {
 	m.ExpectServer(t, frontAt(m.Address(Host), 6443), api)
 	m.ExpectServer(t, frontAt(second, 80), m.Server(0))
 	m.ExpectServer(t, frontAt(m.VIP, 6443), m.Server(0))
+}
+
+// So the virtual address of the API is served.
+func testOwnPortAsBackend(t *testing.T, m *Machine) {
+	t.Helper()
+	s, api := m.Settings(), netip.AddrPortFrom(m.choose("0.0.0.0", "::"), 6443)
+	s.Ports = []lb.Port{{Protocol: lb.TCP, Number: api.Port()}}
+	m.Serve(t, Host, api)
+	Lead(t, m.adapter.Open(t, s), netip.AddrPortFrom(m.Address(Host), api.Port()), frontAt(m.VIP, api.Port()))
+	m.ExpectServer(t, frontAt(m.VIP, api.Port()), api)
 }
 
 // Else the machine would answer ARP for the addresses of pools, its programs would answer at
