@@ -7,11 +7,14 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/apiserver"
 )
 
 // defaultNodePorts is upstream's range, also that of clusters from before there was a choice.
 const defaultNodePorts = "30000-32767"
+
+const firstUnprivilegedPort = 1024
 
 // nodePorts returns the range of node ports, the zero value if it is none.
 func (c *Config) nodePorts() apiserver.PortRange {
@@ -22,8 +25,8 @@ func (c *Config) nodePorts() apiserver.PortRange {
 	return apiserver.PortRange{First: int32(r.Base), Last: int32(r.Base + r.Size - 1)}
 }
 
-// checkNodePorts refuses a range with a port of the mesh, which a Service would get and not be
-// reached at.
+// checkNodePorts refuses a range with a port of the mesh or of Gateways, which a Service would get and
+// not be reached at, or with those of the machines' own services, such as ssh.
 func (c *Config) checkNodePorts() error {
 	r := c.nodePorts()
 	if r == (apiserver.PortRange{}) {
@@ -37,6 +40,14 @@ func (c *Config) checkNodePorts() error {
 			return hint.Add(fmt.Errorf("service-node-port-range %s: the mesh itself listens on %d", c.NodePorts, p.Number),
 				"begin at 11000; a Service of type LoadBalancer has ports like 80 on all machines")
 		}
+	}
+	if r.First < firstUnprivilegedPort {
+		return hint.Add(fmt.Errorf("service-node-port-range %s: ports below %d are those of the machines' own services", c.NodePorts, firstUnprivilegedPort),
+			"begin at 11000; a Service of type LoadBalancer has ports like 80 on all machines")
+	}
+	if r.First <= ingressclass.LastGatewayPort && ingressclass.FirstGatewayPort <= r.Last {
+		return hint.Add(fmt.Errorf("service-node-port-range %s: %d-%d are the ports of Gateways", c.NodePorts, ingressclass.FirstGatewayPort, ingressclass.LastGatewayPort),
+			fmt.Sprintf("end at %d", ingressclass.FirstGatewayPort-1))
 	}
 	return nil
 }
