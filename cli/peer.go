@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/daemon"
 	"skein.dev/skein/lab"
 )
@@ -23,6 +24,8 @@ type peerFlags struct {
 	config daemon.Config
 	file   string
 	detach bool
+	// ignoresFileVIP lets only the command line name a virtual address: the file's is for `skein up`.
+	ignoresFileVIP bool
 }
 
 func (p *peerFlags) addFlags(fs *pflag.FlagSet) {
@@ -37,6 +40,10 @@ func (p *peerFlags) addFlags(fs *pflag.FlagSet) {
 func (p *peerFlags) readFile(fs *pflag.FlagSet) error {
 	if p.file == "" {
 		return nil
+	}
+	if vip := fs.Lookup(setting.VIP); p.ignoresFileVIP && !vip.Changed {
+		vip.Changed = true // so that the file does not set it
+		defer func() { vip.Changed = false }()
 	}
 	err := daemon.LoadFile(p.file, fs)
 	if errors.Is(err, os.ErrNotExist) && !fs.Changed("config") {
@@ -183,7 +190,7 @@ func (p *peerFlags) showPresent(flags *pflag.FlagSet) string {
 }
 
 func newStart(c Config) *cobra.Command {
-	var p peerFlags
+	p := peerFlags{ignoresFileVIP: true}
 	cmd := &cobra.Command{
 		Use:   "start",
 		Short: "Start this machine's peer again",

@@ -16,6 +16,7 @@ import (
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/backup"
 	"skein.dev/skein/daemon"
 )
@@ -228,7 +229,7 @@ func newSnapshotShow(c Config) *cobra.Command {
 }
 
 func newSnapshotRestore(c Config) *cobra.Command {
-	var p peerFlags
+	p := peerFlags{ignoresFileVIP: true} // the file may be that of the cluster that still answers there
 	var key snapshotKey
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
@@ -248,7 +249,7 @@ func newSnapshotRestore(c Config) *cobra.Command {
 	key.addReadFlags(cmd.Flags())
 	_ = cmd.Flags().MarkHidden(peerFlag)
 	for _, name := range daemon.FirstPeerOnly() {
-		_ = cmd.Flags().MarkHidden(name) // the backup has them
+		cmd.Flags().Lookup(name).Hidden = name != setting.VIP // the backup has the others
 	}
 	return cmd
 }
@@ -261,6 +262,9 @@ func (c Config) restoreCluster(ctx context.Context, p *peerFlags, path string, k
 	c.stepPrinter()(fmt.Sprintf("restoring the cluster of %s as it was at %s", strings.Join(b.Peers, ", "), b.Created.Format(time.RFC3339)))
 	if err := daemon.CreateFrom(ctx, p.config, b, state, time.Now()); err != nil {
 		return err
+	}
+	if b.VIP.IsValid() && p.config.VIP == "" {
+		c.stepPrinter()(fmt.Sprintf("the API's virtual address is not restored: once no peer of the old cluster runs, `skein setting change vip %s`", b.VIP))
 	}
 	made, err := daemon.FindPeer(p.config.DataDir) // with the backup's settings
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,8 +22,10 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/apiserver/registry"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/proxy/announce"
 	"skein.dev/skein/raftstore"
 )
 
@@ -41,6 +44,8 @@ type Backup struct {
 	Version string `json:"version"`
 	// Peers are the names of the cluster's peers, sorted.
 	Peers []string `json:"peers"`
+	// VIP is the virtual address of the API, if it had one. A restored cluster does not take it.
+	VIP netip.Addr `json:"vip,omitzero"`
 	// Keys are the cluster's keyring and settings.
 	Keys identity.Bundle `json:"keys"`
 }
@@ -89,6 +94,7 @@ func (p *peer) writeBackup(ctx context.Context, w io.Writer) error {
 	}
 	keys.Settings = p.record.Settings.encode()
 	b := Backup{Format: backupFormat, Created: time.Now().UTC().Truncate(time.Second), Version: p.version, Keys: keys}
+	b.VIP = setting.FindVIP(p.store.Local())
 	for _, name := range slices.Sorted(maps.Keys(p.membership.addressesByName())) {
 		b.Peers = append(b.Peers, string(name))
 	}
@@ -142,7 +148,8 @@ const restoringFile = "restoring"
 // by the backup's. It starts nothing, and leaves nothing behind when it fails.
 //
 // The old peers are no part of the new cluster: those that still run go on as they were, and
-// may join anew after a reset.
+// may join anew after a reset. So it has no virtual address but c.VIP: at the old one, clients of the
+// old cluster would take it for theirs.
 func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now time.Time) (err error) {
 	if err := checkUnused(c.DataDir); err != nil {
 		return err
@@ -152,6 +159,9 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 		return err
 	}
 	s.overrideFlags(&c)
+	if err := c.checkVIPFlag(); err != nil {
+		return err
+	}
 	if err := Check(ctx, c); err != nil {
 		return err
 	}
@@ -200,14 +210,14 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 }
 
 // restoreStore makes the peer's store of the state of a backup, without what is the old
-// machines' own: their records, pod ranges and Nodes.
+// machines' own: their records, pod ranges and Nodes, and the addresses that they answer for.
 func restoreStore(c Config, r *record, incarnation string, state io.Reader) error {
 	dir := filepath.Join(c.DataDir, raftDir)
 	if err := raftstore.Create(dir, r.ServerID); err != nil {
 		return err
 	}
 	_, err := raftstore.Restore(raftstore.Config{Dir: dir, ServerID: r.ServerID, Name: r.Name}, incarnation, state,
-		podCIDRKeys, knownPeerKeys, rotationPeerKeys,
+		podCIDRKeys, knownPeerKeys, rotationPeerKeys, announce.OwnerKeys, setting.Key(setting.VIP),
 		registry.StorePrefix(v1alpha1.SchemeGroupVersion.WithResource("peers").GroupResource()),
 		registry.StorePrefix(schema.GroupResource{Resource: "nodes"}),
 	)

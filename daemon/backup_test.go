@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,7 +16,9 @@ import (
 
 func TestAClusterIsMadeOfABackupWhileTheOldOneRunsOn(t *testing.T) {
 	old, other, fresh := apiOnly(t, "old"), apiOnly(t, "other"), apiOnly(t, "fresh")
+	old.config.VIP = "192.0.2.9"
 	old.run(found)
+	old.eventually("its virtual address", func() bool { return old.status().VIP != nil })
 	other.join(old)
 	old.note("a")
 	admin, err := clientcmd.BuildConfigFromFlags("", old.config.Kubeconfig)
@@ -47,11 +50,25 @@ func TestAClusterIsMadeOfABackupWhileTheOldOneRunsOn(t *testing.T) {
 	if left, _ := filepath.Glob(filepath.Join(fresh.config.DataDir, "*")); len(left) > 0 {
 		t.Errorf("half a backup leaves %v", left)
 	}
-	fresh.run(restore(&backup))
+	if b, _, err := daemon.ReadBackup(bytes.NewReader(backup.Bytes())); err != nil || b.VIP.String() != old.config.VIP {
+		t.Errorf("the backup does not tell the virtual address: %v", err)
+	}
+	fresh.run(restore(bytes.NewReader(backup.Bytes())))
 	if !fresh.has("a") || fresh.has("b") {
 		t.Errorf("restored: a %v, b %v; want what there was when the backup was made", fresh.has("a"), fresh.has("b"))
 	}
 	fresh.eventually("its only peer", func() bool { m := fresh.status(); return len(m.Peers) == 1 && m.Peers[0].Name == "fresh" })
+	if vip := fresh.status().VIP; vip != nil {
+		t.Errorf("the copy has the virtual address %s, at which the old mesh answers", vip.Address)
+	}
+	fresh.stop()
+	told := apiOnly(t, "told")
+	told.config.VIP = "192.0.2.10"
+	told.run(restore(&backup))
+	told.eventually("the virtual address that it was given", func() bool {
+		vip := told.status().VIP
+		return vip != nil && strings.HasPrefix(vip.Address, "192.0.2.10:")
+	})
 	if m := old.status(); len(m.Peers) != 2 || !m.Quorum {
 		t.Errorf("the old mesh: %+v", m)
 	}

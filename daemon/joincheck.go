@@ -11,6 +11,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/network"
 )
@@ -40,6 +41,7 @@ func (s *joinServer) checkJoiner(ctx context.Context, req identity.JoinRequest, 
 		return nil, &refusal{code: http.StatusPreconditionFailed, message: fmt.Sprintf("%s says: %v", s.self, err)}
 	}
 	reply := &identity.JoinCheck{Time: time.Now(), Peers: s.listLiving(known.Items), Settings: s.settings.encode()}
+	reply.Settings[setting.VIP] = setting.Find(s.store.Local(), setting.VIP)
 	if len(missed) > 0 {
 		reply.Advice = append(reply.Advice, fmt.Sprintf("%s does not reach %s at %s; open it in its firewall: until then the mesh sees a failure later",
 			s.self, req.Name, strings.Join(missed, ", ")))

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -227,11 +228,15 @@ func (j *joiner) findUnreached(ctx context.Context, peers []identity.PeerAddress
 }
 
 // judgeSettings refuses what the configuration file says otherwise than the mesh, and a mesh
-// whose tunnel this kernel lacks.
+// whose tunnel this kernel lacks. Of another virtual address it only warns: the mesh's may have been
+// changed since the file was written.
 func (j *joiner) judgeSettings(mesh map[string]string) error {
 	s, err := decodeSettings(mesh)
 	if err != nil {
 		return err
+	}
+	if vip := cmp.Or(mesh[setting.VIP], setting.None); j.VIP != "" && j.VIP != vip {
+		j.sayLine(fmt.Sprintf("vip %s of the configuration file counts only when a mesh is made: this one has %s, which `skein setting change vip` changes", j.VIP, vip))
 	}
 	theirs := s.encode()
 	ours := j.sharedSettings().encode()

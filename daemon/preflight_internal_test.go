@@ -358,8 +358,12 @@ func TestAJoinThatCannotWorkStoresNothing(t *testing.T) {
 	if r, _, err := s.tokens.findRecord(t.Context(), token); err != nil || len(r.Joined) > 0 || len(s.joined(t)) > 0 {
 		t.Errorf("the mesh has stored something: %+v, %v", r, err)
 	}
-	c.given = nil
-	if err := join(t.Context()); err != nil {
+	c.given, c.VIP = []string{"vip"}, "192.0.2.9"
+	var said strings.Builder
+	if err := Join(t.Context(), c, Invitation{Address: at, Token: token.String(), Say: func(line string) { said.WriteString(line) }}, time.Now()); err != nil {
 		t.Errorf("once all is right: %v", err)
+	}
+	if !strings.Contains(said.String(), "vip 192.0.2.9 of the configuration file counts only when a mesh is made: this one has none") {
+		t.Errorf("with another virtual address than the mesh it says %q", said.String())
 	}
 }
