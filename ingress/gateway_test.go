@@ -114,6 +114,11 @@ TLSRoute ns/end: {parentRefs: [{name: gw, sectionName: end}], rules: [{backendRe
 	if got := send(t, m.findPort(t, "ns/gw-skein", "tcp-8443"), "https://shop.example/", ""); got != "refused" {
 		t.Errorf("a client without a certificate: %q", got)
 	}
+	held, err := tls.Dial("tcp", at, &tls.Config{InsecureSkipVerify: true, ServerName: "end.example"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer held.Close()
 	renewed := newTLSSecret(t, "second", "2")
 	eventually(t, func() error {
 		_, err := m.client.CoreV1().Secrets("ns").Update(t.Context(), renewed, metav1.UpdateOptions{})
@@ -122,6 +127,10 @@ TLSRoute ns/end: {parentRefs: [{name: gw, sectionName: end}], rules: [{backendRe
 		}
 		return err
 	})
+	_, _ = io.WriteString(held, "GET / HTTP/1.0\r\n\r\n")
+	if got, _ := io.ReadAll(held); !strings.HasPrefix(string(got), "HTTP/1.0 200") {
+		t.Errorf("on a connection from before the change: %q", got)
+	}
 }
 
 func TestABackendProvesWhoItIsWhereAPolicySaysSo(t *testing.T) {

@@ -9,6 +9,8 @@ spec:
   ingress:
     - from:
         - ipBlock: { cidr: 198.18.0.0/24 } # the machines' network
+        # Through a tunnel a machine has the first address of its Node's podCIDR. Then add for each:
+        # - ipBlock: { cidr: 10.244.1.1/32 }
       ports: [{ port: http }]
 ---
 apiVersion: v1

@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -8,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -81,6 +83,25 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 			}
 			return err
 		})
+	})
+
+	t.Run("a rolling update costs no request", func(t *testing.T) {
+		skipUnlessNightly(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		var asking sync.WaitGroup
+		defer asking.Wait()
+		defer cancel()
+		asking.Go(func() {
+			n := 0
+			for ; ctx.Err() == nil; n++ {
+				if err := askShop("/", "catalog-"); err != nil {
+					t.Errorf("request %d: %v", n, err)
+				}
+			}
+			t.Logf("%d requests", n)
+		})
+		kubectl(t, "-n", "shop", "rollout", "restart", "deployment/catalog")
+		kubectl(t, "-n", "shop", "rollout", "status", "deployment/catalog", "--timeout=90s")
 	})
 
 	t.Run("also when the announcing peer is lost", func(t *testing.T) {
