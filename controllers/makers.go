@@ -76,10 +76,6 @@ func (c *Config) servesAll(list string) bool {
 }
 
 func (c *Config) listMakers() []maker {
-	const (
-		requests = "certificatesigningrequests.certificates.k8s.io"
-		signing  = "certificate-controller"
-	)
 	all := []maker{
 		{name: "replicaset-controller", account: "replicaset-controller", make: adaptKitConstructor(replicaset.New)},
 		{name: "deployment-controller", account: "deployment-controller", make: adaptKitConstructor(deployment.New)},
@@ -143,6 +139,17 @@ func (c *Config) listMakers() []maker {
 			return gc.New(a.Kit, a.Metadata, c.Monitor)
 		}},
 	}
+	return append(all, c.listAuthorityMakers()...)
+}
+
+// The resource of certificate requests, and the account of their controllers.
+const (
+	requests = "certificatesigningrequests.certificates.k8s.io"
+	signing  = "certificate-controller"
+)
+
+// listAuthorityMakers returns the controllers that run only where the authorities are known.
+func (c *Config) listAuthorityMakers() (all []maker) {
 	if c.RootCA != nil {
 		all = append(all,
 			maker{name: "root-ca-certificate-publisher-controller", account: "root-ca-cert-publisher", make: func(a Access) (run.Controller, error) {

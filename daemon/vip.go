@@ -122,7 +122,7 @@ func (p *peer) recordFirstVIP(ctx context.Context) error {
 // until ctx ends. Whether it does answer the announcer decides.
 func (p *peer) followVIP(ctx context.Context) error {
 	if p.waitForReplica(ctx) != nil {
-		return nil //nolint:nilerr // ctx has ended
+		return nil // ctx has ended
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup

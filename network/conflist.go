@@ -53,7 +53,8 @@ func (n *Network) watchCNIDir(ctx context.Context, e *events) {
 				case <-ctx.Done():
 					return
 				case <-w.Events:
-				case <-w.Errors: // events were lost
+				case err := <-w.Errors: // events were lost
+					n.log.DebugContext(ctx, "watching network configurations failed", "err", err)
 				}
 				e.requestReconcile()
 			}

@@ -99,6 +99,7 @@ func speakOverLinksThatDiffer(t *testing.T, f families, start func(*network.Feed
 
 func TestLargePacketsReachAPeerWhoseLinkIsNarrower(t *testing.T) {
 	eachFamily(t, func(t *testing.T, f families) {
+		t.Helper()
 		for _, overlay := range []network.Overlay{network.OverlayAuto, network.OverlayAlways} {
 			speakOverLinksThatDiffer(t, f, func(feed *network.Feed, all ...*peer) {
 				for _, p := range all {

@@ -125,6 +125,7 @@ func hasNoTunnel(t *testing.T, p *peer) {
 
 func TestPodsUseTheTunnelForAsLongAsTheFabricDropsTheirAddresses(t *testing.T) {
 	eachFamily(t, func(t *testing.T, f families) {
+		t.Helper()
 		fabric, all, feed := newLAN(t, f, 2)
 		a, b := all[0], all[1]
 		for _, p := range all {

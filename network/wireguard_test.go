@@ -171,6 +171,7 @@ func TestTheWireGuardKeyIsMadeOnceAndForRootOnly(t *testing.T) {
 func TestWireGuardHidesWhatPodsSay(t *testing.T) {
 	needWireGuard(t)
 	eachFamily(t, func(t *testing.T, f families) {
+		t.Helper()
 		fabric, all, feed := newLAN(t, f, 2)
 		a, b := all[0], all[1]
 		tapped := tapLink(t, fabric, "to-p1")

@@ -86,7 +86,11 @@ func BenchmarkTenThousandPoliciesAndPods(b *testing.B) {
 	factory.WaitForCacheSync(b.Context().Done())
 	done, began := make(chan error), time.Now()
 	go func() { done <- e.Run(b.Context()) }()
-	b.Cleanup(func() { <-done })
+	b.Cleanup(func() {
+		if err := <-done; err != nil {
+			b.Error(err)
+		}
+	})
 	if err := <-kernel.applied; err != nil {
 		b.Fatal(err)
 	}

@@ -130,24 +130,39 @@ HTTPRoute a/r: {parentRefs: [{name: gw}], rules: [{backendRefs: [{name: web, por
 		{"by default only routes of the Gateway's namespace", `
 Gateway a/gw: {gatewayClassName: skein, listeners: [{name: http, port: 80, protocol: HTTP}]}
 HTTPRoute b/r: {parentRefs: [{name: gw, namespace: a}], rules: [{backendRefs: [{name: web, port: 80}]}]}`, "404", []string{"r Accepted=NotAllowedByListeners"}},
-		{"a filter that is not known is not skipped", open + `
+		{
+			"a filter that is not known is not skipped", open + `
 HTTPRoute a/r: {parentRefs: [{name: gw}], rules: [{filters: [{type: ExtensionRef, extensionRef: {name: login}}], backendRefs: [{name: web, port: 80}]}]}`,
-			"500", []string{"r ResolvedRefs=InvalidKind"}},
-		{"a rule that cannot be read leaves the others", open + `
+			"500",
+			[]string{"r ResolvedRefs=InvalidKind"},
+		},
+		{
+			"a rule that cannot be read leaves the others", open + `
 HTTPRoute a/r: {parentRefs: [{name: gw}], rules: [{matches: [{path: {type: RegularExpression, value: "(?!"}}]}, {backendRefs: [{name: web, port: 80}]}]}`,
-			"a/web", []string{"r PartiallyInvalid=UnsupportedValue"}},
-		{"nothing goes without TLS to a backend whose policy is broken", open + toWeb + `
+			"a/web",
+			[]string{"r PartiallyInvalid=UnsupportedValue"},
+		},
+		{
+			"nothing goes without TLS to a backend whose policy is broken", open + toWeb + `
 BackendTLSPolicy a/p: {targetRefs: [{kind: Service, name: web}], validation: {hostname: web, caCertificateRefs: [{kind: ConfigMap, name: missing}]}}`,
-			"500", []string{"p Accepted=NoValidCACertificate", "p ResolvedRefs=InvalidCACertificateRef"}},
-		{"listeners in conflict do not leave their host to a wildcard", `
+			"500",
+			[]string{"p Accepted=NoValidCACertificate", "p ResolvedRefs=InvalidCACertificateRef"},
+		},
+		{
+			"listeners in conflict do not leave their host to a wildcard", `
 Gateway a/gw: {gatewayClassName: skein, listeners: [{name: all, port: 80, protocol: HTTP}, {name: x, port: 80, protocol: HTTP, hostname: shop.example}, {name: z, port: 80, protocol: HTTP, hostname: shop.example}]}` + toWeb,
-			"404", []string{
+			"404",
+			[]string{
 				"gw Accepted=ListenersNotValid", "gw/x Accepted=HostnameConflict", "gw/x Programmed=HostnameConflict", "gw/x Conflicted=HostnameConflict",
 				"gw/z Accepted=HostnameConflict", "gw/z Programmed=HostnameConflict", "gw/z Conflicted=HostnameConflict",
-			}},
-		{"a ListenerSet needs the Gateway's leave", open + toWeb + `
+			},
+		},
+		{
+			"a ListenerSet needs the Gateway's leave", open + toWeb + `
 ListenerSet b/set: {parentRef: {name: gw, namespace: a}, listeners: [{name: http, port: 80, protocol: HTTP, hostname: shop.example}]}`,
-			"a/web", []string{"set Accepted=NotAllowed", "set Programmed=NotAllowed"}},
+			"a/web",
+			[]string{"set Accepted=NotAllowed", "set Programmed=NotAllowed"},
+		},
 		{"a listener that has lost its port takes none from others", `
 Gateway a/gw: {gatewayClassName: skein, allowedListeners: {namespaces: {from: All}}, listeners: [{name: http, port: 80, protocol: HTTP}]}
 ListenerSet a/set: {parentRef: {name: gw}, listeners: [{name: http, port: 80, protocol: HTTP, hostname: shop.example}, {name: tcp, port: 80, protocol: TCP}]}` +

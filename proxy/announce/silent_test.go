@@ -64,7 +64,12 @@ func startJudge(t *testing.T, c announce.Config) {
 	all.Start(t.Context().Done())
 	ended := make(chan error, 1)
 	go func() { ended <- a.Run(t.Context()) }()
-	t.Cleanup(func() { <-ended; all.Shutdown() })
+	t.Cleanup(func() {
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+		all.Shutdown()
+	})
 }
 
 func TestWhomTheLeaderRecordsAsSilent(t *testing.T) {
@@ -164,7 +169,11 @@ func TestTheAddressOfASilentPeerIsTakenThoughItsNodeIsReady(t *testing.T) {
 	all.Start(t.Context().Done())
 	ended, apart := make(chan error, 1), nstest.New(t) // in which it announces to nobody
 	go func() { ended <- ns.Do(apart.Path, func() error { return a.Run(t.Context()) }) }()
-	t.Cleanup(func() { <-ended })
+	t.Cleanup(func() {
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
 	for began := time.Now(); announce.FindOwner(s.Local(), address) != "a"; time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
 			t.Fatalf("the address is %q's, want a's", announce.FindOwner(s.Local(), address))

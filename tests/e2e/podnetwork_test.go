@@ -19,7 +19,7 @@ func useOwnLab(t *testing.T, flags ...string) {
 	t.Helper()
 	skipUnlessNightly(t)
 	shared := lab
-	dir, err := os.MkdirTemp("", "skein-e2e-") // short: sockets are below it
+	dir, err := os.MkdirTemp("", "skein-e2e-") //nolint:usetesting // short: sockets are below it
 	if err != nil {
 		t.Fatal(err)
 	}
