@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -22,7 +23,8 @@ func TestIngressesAreServedFromAnAPIApart(t *testing.T) {
 	kit := informed(api.Kit(t, "n1", "ingress", "system:skein-ingress"))
 	var at atomic.Pointer[string]
 	s, err := ingress.New(ingress.Config{
-		Kit: kit, IsInside: func(netip.Addr) bool { return true },
+		Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+		Kit:       kit, IsInside: func(netip.Addr) bool { return true },
 		Listen: func(ctx context.Context, port int) (net.Listener, error) {
 			l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
 			if err == nil && port == ingress.HTTPPort {
@@ -55,5 +57,9 @@ func TestIngressesAreServedFromAnAPIApart(t *testing.T) {
 		text, err := io.ReadAll(resp.Body)
 		return err == nil && resp.StatusCode == http.StatusServiceUnavailable && strings.Contains(string(text), "Unavailable")
 	})
-	only(t, kit.Client, append(reading("/services", "/nodes", "/secrets", "/pods", "discovery.k8s.io/endpointslices", "networking.k8s.io/ingresses", "networking.k8s.io/ingressclasses", "networking.k8s.io/networkpolicies"), recording()...)...)
+	forGateways := append(reading("/configmaps", "/namespaces", "gateway.networking.k8s.io/*"),
+		"create /services", "patch /services", "delete /services",
+		"create discovery.k8s.io/endpointslices", "update discovery.k8s.io/endpointslices", "delete discovery.k8s.io/endpointslices",
+		"update networking.k8s.io/ingresses/status", "update gateway.networking.k8s.io/*/status", "create gateway.networking.k8s.io/gatewayclasses")
+	only(t, kit.Client, slices.Concat(reading("/services", "/nodes", "/secrets", "/pods", "discovery.k8s.io/endpointslices", "networking.k8s.io/ingresses", "networking.k8s.io/ingressclasses", "networking.k8s.io/networkpolicies"), recording(), forGateways)...)
 }
