@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-26T03:42:31Z"
+date: "2026-12-26T04:36:12Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: skein
   project: skein
   url: https://skein.dev
-  version: v1.37.2+skein.65edcedbd616
+  version: v1.37.2+skein.8e5b49ffad71
 kind: ConformanceReport
 mode: default
 profiles:
@@ -67,14 +67,10 @@ profiles:
   name: GATEWAY-HTTP
   summary: Core tests succeeded. Extended tests succeeded.
 - core:
-    failedTests:
-    - GRPCExactMethodMatching
-    - GRPCRouteHeaderMatching
-    - GRPCRouteListenerHostnameMatching
-    result: failure
+    result: success
     statistics:
-      Failed: 3
-      Passed: 11
+      Failed: 0
+      Passed: 14
       Skipped: 0
   extended:
     result: success
@@ -94,7 +90,7 @@ profiles:
     - GatewayStaticAddresses
     - ListenerSet
   name: GATEWAY-GRPC
-  summary: Core tests failed with 3 test failures. Extended tests succeeded.
+  summary: Core tests succeeded. Extended tests succeeded.
 - core:
     result: success
     statistics:

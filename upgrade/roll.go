@@ -125,7 +125,7 @@ func (r *Roll) sendProgram(ctx context.Context, s Step) (*Build, error) {
 // upgradePeer restarts one peer and waits until it has kept its new program.
 func (r *Roll) upgradePeer(ctx context.Context, s Step) error {
 	st, err := r.Mesh.State(ctx, s.Peer)
-	if err == nil && st.Running.SHA256 == s.To.SHA256 && !st.Trying {
+	if err == nil && st.Running.SHA256 == s.To.SHA256 && !st.Trying && !st.Unguarded {
 		return nil // somebody else has upgraded it meanwhile
 	}
 	if err != nil || st.Next == nil || st.Next.SHA256 != s.To.SHA256 {
@@ -144,6 +144,8 @@ func (r *Roll) upgradePeer(ctx context.Context, s Step) error {
 		switch {
 		case err != nil:
 			last = err.Error()
+		case st.Unguarded: // so it does not know whether it is on trial
+			last = "its guard does not answer"
 		case st.Trying:
 			last = "it is not well yet"
 		case st.Running.SHA256 == s.To.SHA256:

@@ -1,6 +1,7 @@
 package upgrade_test
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,6 +29,44 @@ func TestWhatSomebodyElseHasUpgradedIsNotRestarted(t *testing.T) {
 					t.Errorf("got %+v, want that it took %v s", one, want)
 				}
 			}
+		}
+	})
+}
+
+// slowGuard is a mesh whose peers, as they begin to restart, get no answer from their guard once.
+type slowGuard struct {
+	*fakeMesh
+
+	last *upgrade.State // what the daemon that stops says; nil: it has said it
+}
+
+func (m *slowGuard) Try(ctx context.Context, peer, sum string, within time.Duration) (err error) {
+	if m.last, err = m.fakeMesh.State(ctx, peer); err != nil {
+		return err
+	}
+	m.last.Unguarded = true
+	return m.fakeMesh.Try(ctx, peer, sum, within)
+}
+
+func (m *slowGuard) State(ctx context.Context, peer string) (*upgrade.State, error) {
+	if st := m.last; st != nil {
+		m.last = nil
+		return st, nil
+	}
+	return m.fakeMesh.State(ctx, peer)
+}
+
+func TestAPeerThatCannotAskItsGuardHasNotGoneBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &fakeMesh{level: 1, scene: scene{
+			Programs: map[string]program{"v1": {Level: 1}, "v2": {Level: 1}},
+			Peers:    []*machine{{Name: "a", Raft: "leader", Runs: "v1"}},
+		}}
+		s := m.survey(t.Context())
+		s.Offers = []upgrade.Offer{{Build: m.build("v2"), File: "v2"}}
+		r := upgrade.Roll{Mesh: &slowGuard{fakeMesh: m}, Within: time.Minute, Soak: time.Second, Accepted: s.Mesh, Say: func(string) {}}
+		if results, err := r.Run(t.Context(), s.MakePlan()); err != nil || results[0].Outcome != upgrade.Upgraded {
+			t.Errorf("got %+v, %v", results, err)
 		}
 	})
 }

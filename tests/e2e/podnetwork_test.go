@@ -205,7 +205,7 @@ func TestPodNetworkGivesWayToAnotherAndComesBack(t *testing.T) {
 		return nil
 	})
 	podsSpeak(t, pods, true)
-	kubectl(t, "delete", "pod", pods["p2"])
+	kubectl(t, "delete", "daemonset", "each", "--cascade=foreground") // a new pod of the stand-in would look like one of ours
 	eventually(t, "with the last pod our routes and masquerading go", time.Minute, func() error {
 		left := skein(t, "lab", "exec", "p2", "--", "sh", "-c", "ip route show proto 83; nft list tables | grep masquerade; true")
 		if left != "" {

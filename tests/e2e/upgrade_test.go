@@ -44,6 +44,11 @@ func TestAnUpgradeLosesNoRequestAndNoContainer(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkAnswers := startAskers(t)
+	t.Cleanup(func() {
+		if t.Failed() {
+			dump() // the guard says why a peer has gone back
+		}
+	})
 	leads := leader(t)
 	var steps []struct{ Peer, Outcome string }
 	if err := json.Unmarshal([]byte(skein(t, "upgrade", "--binary", next, "--soak", "1s", "-o", "json")), &steps); err != nil {
