@@ -30,7 +30,7 @@ func (r *recorder) WriteHeader(status int) {
 func (r *recorder) Write(p []byte) (int, error) {
 	n, err := r.ResponseWriter.Write(p)
 	r.bytes += int64(n)
-	return n, err //nolint:wrapcheck // the proxy looks at it
+	return n, err // the proxy looks at it
 }
 
 // Unwrap lets http.ResponseController flush and hijack.

@@ -97,7 +97,7 @@ func (k *gatewayKinds) newInformer(resource schema.GroupVersionResource, empty g
 		WatchFuncWithContext: client.Watch,
 	}}, &unstructured.Unstructured{}, 0, nil)
 	if err := informer.SetTransform(func(obj any) (any, error) { return convertObject(obj, empty), nil }); err != nil {
-		return nil, err //nolint:wrapcheck // the caller does
+		return nil, err
 	}
 	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc: func(any) { k.changed() }, UpdateFunc: func(_, _ any) { k.changed() },
@@ -108,7 +108,7 @@ func (k *gatewayKinds) newInformer(resource schema.GroupVersionResource, empty g
 			k.changed()
 		},
 	})
-	return informer, err //nolint:wrapcheck // the caller does
+	return informer, err
 }
 
 // convertObject returns an object with the type of empty. One that does not fit it, as only a

@@ -86,7 +86,7 @@ func (d *mirrored) Read(p []byte) (int, error) {
 	if fits := d.body.Len() <= maxMirroredBody; !fits || errors.Is(err, io.EOF) {
 		d.settle(fits)
 	}
-	return n, err //nolint:wrapcheck // the transport looks for the end
+	return n, err // the transport looks for the end
 }
 
 // sendCopies sends by to until ctx ends.

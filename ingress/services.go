@@ -130,18 +130,18 @@ func (s *Server) isGivenUp(ctx context.Context, svc *corev1.Service) (bool, erro
 	owner := metav1.GetControllerOfNoCopy(svc)
 	if owner.Kind == "IngressClass" {
 		class, err := s.cfg.Kit.Client.NetworkingV1().IngressClasses().Get(ctx, owner.Name, metav1.GetOptions{})
-		return err == nil && !ingressclass.HasOwnAddress(class), err //nolint:wrapcheck // the caller does
+		return err == nil && !ingressclass.HasOwnAddress(class), err
 	}
 	if owner.Kind != "Gateway" || s.cfg.Dynamic == nil {
 		return false, nil
 	}
 	obj, err := s.cfg.Dynamic.Resource(locateResource("gateways")).Namespace(svc.Namespace).Get(ctx, owner.Name, metav1.GetOptions{})
 	if err != nil {
-		return false, err //nolint:wrapcheck // likewise
+		return false, err
 	}
 	class, _, _ := unstructured.NestedString(obj.Object, "spec", "gatewayClassName")
 	if obj, err = s.cfg.Dynamic.Resource(locateResource("gatewayclasses")).Get(ctx, class, metav1.GetOptions{}); err != nil {
-		return false, err //nolint:wrapcheck // likewise
+		return false, err
 	}
 	controller, _, _ := unstructured.NestedString(obj.Object, "spec", "controllerName")
 	return controller != string(gateway.Controller), nil

@@ -57,7 +57,7 @@ func (b *backends) connect(ctx context.Context, end context.CancelCauseFunc, l *
 	var conn net.Conn
 	err := b.tryEndpoints(ctx, c, network, nil, func(to *way, at endpoint) (err error) {
 		if conn, err = to.dialer.DialContext(ctx, network, at.address); err != nil {
-			return err //nolint:wrapcheck // the caller looks at it
+			return err // the caller looks at it
 		}
 		b.machines.noteCall(ctx, c, at.machine)
 		return nil
@@ -119,7 +119,7 @@ func (s *Server) serveDatagrams(ctx context.Context, conn net.PacketConn, sock *
 func (s *Server) findFlow(ctx context.Context, conn net.PacketConn, client net.Addr, sock *socket) *flow {
 	key := flowKey{conn, client.String()}
 	if known, ok := s.flows.Get(key); ok {
-		f := known.(*flow) //nolint:forcetypeassert // nothing else is in it
+		f := known.(*flow) // nothing else is in it
 		select {
 		case <-f.done:
 		default:

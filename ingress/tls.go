@@ -75,7 +75,7 @@ func (s *Server) serveTLS(ctx context.Context, g *greeting, config *tls.Config, 
 
 // chooseTLS finds the listener of a [greeting], and returns how the handshake goes on.
 func (s *Server) chooseTLS(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	g := hello.Conn.(*greeting) //nolint:forcetypeassert // serveTLS has no other
+	g := hello.Conn.(*greeting) // serveTLS has no other
 	g.host = hello.ServerName
 	l := g.port.FindListener(g.host)
 	if l == nil || l.Closed {

@@ -18,7 +18,7 @@ func (t *translator) addRoute(r anyRoute) {
 		!slices.ContainsFunc(r.status.Parents, isOurs) {
 		return
 	}
-	want, _ := readRoute(r.obj.DeepCopyObject().(Object)) //nolint:forcetypeassert // a copy has the same type
+	want, _ := readRoute(r.obj.DeepCopyObject().(Object)) // a copy has the same type
 	status := &want.status.Parents
 	*status = slices.DeleteFunc(*status, func(s gatewayv1.RouteParentStatus) bool {
 		return isOurs(s) && (t.findParent(r, s.ParentRef) == nil || !slices.ContainsFunc(r.parents, isSameParent(s.ParentRef)))

@@ -43,7 +43,7 @@ func (p *Patterns) Compile(expression string) (*regexp.Regexp, error) {
 		p.compiled = map[string]*regexp.Regexp{}
 	}
 	p.compiled[expression] = re
-	return re, err //nolint:wrapcheck // what has been parsed compiles
+	return re, err // what has been parsed compiles
 }
 
 // estimateSize returns about how many instructions an expression has once its repetitions are written out.
