@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/ingress"
 	"skein.dev/skein/link"
 	"skein.dev/skein/link/stage"
@@ -32,7 +33,7 @@ func (p *peer) makeIngress(ctx context.Context) error {
 		Metrics: p.ingressMetrics, Limit: link.NewClients(maxVisitors, maxVisitors).Limit, Admit: stage.New(maxVisitors).Enter,
 	}
 	for _, a := range p.Addresses {
-		if !slices.ContainsFunc(c.Addresses, func(b netip.Addr) bool { return a.Is4() == b.Is4() }) {
+		if !findOfFamily(c.Addresses, a).IsValid() {
 			c.Addresses = append(c.Addresses, a)
 		}
 	}
@@ -56,11 +57,11 @@ func checkAccessLog(path string) error {
 	return nil
 }
 
-// isInside reports whether an address is a pod's, a Service's or a machine's. Of this machine it
+// isInside reports whether an address is a pod's, a Service's, a machine's or the API's. Of this machine it
 // knows all, by which programs may be reached that others do not reach.
 func (p *peer) isInside(a netip.Addr) bool {
 	own, err := machineAddresses()
-	return err != nil || slices.Contains(own, a) ||
+	return err != nil || slices.Contains(own, a) || a == setting.FindVIP(p.store.Local()) ||
 		slices.ContainsFunc(slices.Concat(p.ClusterCIDRs, p.ServiceCIDRs), func(r netip.Prefix) bool { return r.Contains(a) }) ||
 		slices.ContainsFunc(p.pool.Peers(), func(m member.Peer) bool { return slices.Contains(m.Addresses, a) })
 }

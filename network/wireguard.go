@@ -22,6 +22,9 @@ func CheckWireGuard() error {
 		if err := netlink.LinkAdd(newWireGuardDevice()); err != nil {
 			return &ErrKernel{What: "WireGuard, which a mesh with --overlay=wireguard needs", Module: "wireguard", Err: err}
 		}
+		if err := tryTable(); err != nil {
+			return &ErrKernel{What: "nftables, which keep plain text out of a mesh with --overlay=wireguard", Module: "nf_tables", Err: err}
+		}
 		return nil
 	})
 }
