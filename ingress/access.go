@@ -44,29 +44,29 @@ func (k *doorkeeper) letIn(w http.ResponseWriter, r *http.Request, a route.Acces
 	from, _ := netip.ParseAddrPort(r.RemoteAddr)
 	switch {
 	case a.Closed != "":
-		refuse(w, r, "the Ingress lets nobody in: "+a.Closed, http.StatusServiceUnavailable)
+		refuseRequest(w, r, "the Ingress lets nobody in: "+a.Closed, http.StatusServiceUnavailable)
 		return false
 	case !a.LetsIn(from.Addr().Unmap()):
-		refuse(w, r, http.StatusText(http.StatusForbidden), http.StatusForbidden)
+		refuseRequest(w, r, http.StatusText(http.StatusForbidden), http.StatusForbidden)
 		return false
 	case a.Users.Name == "":
 		return true
 	}
 	secret, err := k.secrets.Secrets(a.Users.Namespace).Get(a.Users.Name)
 	if err != nil {
-		refuse(w, r, "the Ingress lets nobody in: the Secret with its users cannot be read", http.StatusServiceUnavailable)
+		refuseRequest(w, r, "the Ingress lets nobody in: the Secret with its users cannot be read", http.StatusServiceUnavailable)
 		return false
 	}
 	name, password, asked := r.BasicAuth()
 	if asked {
 		if asked, err = k.checkPassword(r.Context(), secret, a.UsersAreKeys, name, password); err != nil {
-			refuse(w, r, "the Ingress lets nobody in: "+err.Error(), http.StatusServiceUnavailable)
+			refuseRequest(w, r, "the Ingress lets nobody in: "+err.Error(), http.StatusServiceUnavailable)
 			return false
 		}
 	}
 	if !asked {
 		w.Header().Set("WWW-Authenticate", fmt.Sprintf("Basic realm=%q", a.Realm))
-		refuse(w, r, http.StatusText(http.StatusUnauthorized), http.StatusUnauthorized)
+		refuseRequest(w, r, http.StatusText(http.StatusUnauthorized), http.StatusUnauthorized)
 	}
 	return asked
 }

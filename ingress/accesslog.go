@@ -39,9 +39,9 @@ func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 // logRequest writes a line of the access log. It leaves out the query, which often has secrets.
 func (h *handler) logRequest(w *recorder, r *http.Request, c *call, began time.Time) {
 	attrs := []slog.Attr{
-		slog.String("client", r.RemoteAddr), slog.String("method", r.Method), slog.String("host", clip(r.Host)), slog.String("path", clip(r.URL.EscapedPath())),
+		slog.String("client", r.RemoteAddr), slog.String("method", r.Method), slog.String("host", clipText(r.Host)), slog.String("path", clipText(r.URL.EscapedPath())),
 		slog.String("protocol", r.Proto), slog.Bool("tls", r.TLS != nil), slog.Int("status", cmp.Or(w.status, c.status, statusClientGone)),
-		slog.Int64("bytes", w.bytes), slog.Float64("seconds", time.Since(began).Seconds()), slog.String("userAgent", clip(r.UserAgent())),
+		slog.Int64("bytes", w.bytes), slog.Float64("seconds", time.Since(began).Seconds()), slog.String("userAgent", clipText(r.UserAgent())),
 	}
 	if c.Rule != nil {
 		if c.Options.Unlogged {
@@ -55,8 +55,8 @@ func (h *handler) logRequest(w *recorder, r *http.Request, c *call, began time.T
 	h.accessLog.LogAttrs(r.Context(), slog.LevelInfo, "request", attrs...)
 }
 
-// clip bounds what a client has written, so that one request cannot push all others out of the log.
-func clip(text string) string { return text[:min(len(text), 1024)] }
+// clipText bounds what a client has written, so that one request cannot push all others out of the log.
+func clipText(text string) string { return text[:min(len(text), 1024)] }
 
 // maxLines is how many lines wait for the access log's disk.
 const maxLines = 4096

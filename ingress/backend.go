@@ -75,7 +75,7 @@ func (b *backends) RoundTrip(r *http.Request) (resp *http.Response, err error) {
 		if resp, err = transport.RoundTrip(try); err == nil && cookie.Name != "" && findPod(r, cookie, []endpoint{at}) < 0 { //nolint:bodyclose // the proxy does
 			resp.Header.Add("Set-Cookie", newCookie(r, cookie, at.address).String())
 		}
-		return err //nolint:wrapcheck // the proxy looks at it
+		return err // the proxy looks at it
 	})
 	return resp, err
 }

@@ -75,7 +75,7 @@ func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *rou
 		return
 	}
 	if c.Rule = table.Find(host, r); c.Rule == nil {
-		refuse(w, r, "no Ingress or route leads "+host+r.URL.Path+" anywhere", http.StatusNotFound)
+		refuseRequest(w, r, "no Ingress or route leads "+host+r.URL.Path+" anywhere", http.StatusNotFound)
 		return
 	}
 	if o := &c.Options; r.TLS == nil && (o.ForceHTTPS || o.PreferHTTPS && h.certs.hasCertificate(table, host)) {
@@ -95,7 +95,7 @@ func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *rou
 	}
 	if limit := c.Options.MaxBody; limit > 0 {
 		if r.ContentLength > limit {
-			refuse(w, r, fmt.Sprintf("the request has more than %d bytes", limit), http.StatusRequestEntityTooLarge)
+			refuseRequest(w, r, fmt.Sprintf("the request has more than %d bytes", limit), http.StatusRequestEntityTooLarge)
 			return
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, limit)
@@ -110,14 +110,14 @@ func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *rou
 func findTable(w http.ResponseWriter, r *http.Request, port *route.Port, host string) *route.Table {
 	switch l := port.FindListener(host); {
 	case r.URL.Opaque != "": // as "x:http://host/path": rules would see no path, and the pod that one
-		refuse(w, r, "the request's target is no path", http.StatusBadRequest)
+		refuseRequest(w, r, "the request's target is no path", http.StatusBadRequest)
 	case l == nil || l.Closed:
-		refuse(w, r, "no listener serves "+host, http.StatusNotFound)
+		refuseRequest(w, r, "no listener serves "+host, http.StatusNotFound)
 	case r.TLS != nil && (l != port.FindListener(r.TLS.ServerName) || l.Protocol != route.HTTPS): // RFC 9110, 7.4
-		refuse(w, r, "the connection was made for another host", http.StatusMisdirectedRequest)
+		refuseRequest(w, r, "the connection was made for another host", http.StatusMisdirectedRequest)
 	case r.TLS != nil && l.ClientAuth == tls.RequireAndVerifyClientCert && len(r.TLS.VerifiedChains) == 0:
 		w.Header().Set("Connection", "close")
-		refuse(w, r, "the connection was made before a client certificate was needed", http.StatusMisdirectedRequest)
+		refuseRequest(w, r, "the connection was made before a client certificate was needed", http.StatusMisdirectedRequest)
 	default:
 		return l.Table
 	}
@@ -157,7 +157,7 @@ func answerWithoutPod(w http.ResponseWriter, r *http.Request, c *call, host stri
 	case c.backend.Service.Name != "":
 		return false
 	default:
-		refuse(w, r, "the route has no backend that can be used", http.StatusInternalServerError)
+		refuseRequest(w, r, "the route has no backend that can be used", http.StatusInternalServerError)
 	}
 	return true
 }
@@ -258,5 +258,5 @@ func (h *handler) answerError(w http.ResponseWriter, r *http.Request, err error)
 		c.status = code
 	}
 	h.log.DebugContext(r.Context(), "request failed", "host", r.Host, "path", r.URL.Path, "err", err)
-	refuse(w, r, http.StatusText(code), code)
+	refuseRequest(w, r, http.StatusText(code), code)
 }

@@ -155,7 +155,7 @@ func New(c Config) (*Server, error) {
 		},
 		speaker: component.Speaker{Self: c.Kit.Peer, View: c.View, Nodes: core.Nodes().Lister()},
 		certs:   &certificates{secrets: core.Secrets().Lister(), fallback: fallback, log: c.Kit.Log, known: map[types.NamespacedName]parsedSecret{}},
-		flows:   lru.NewWithEvictionFunc(maxFlows, func(_ lru.Key, f any) { f.(*flow).end(nil) }), //nolint:forcetypeassert // nothing else is in it
+		flows:   lru.NewWithEvictionFunc(maxFlows, func(_ lru.Key, f any) { f.(*flow).end(nil) }), // nothing else is in it
 		unread:  component.NewDirty[source](), unpublished: component.NewDirty[struct{}](),
 		sockets: map[portKey]*socket{}, told: map[string]string{},
 	}

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// refuse answers with an error of the peer's own, like http.Error. A client of gRPC gets the status that
+// refuseRequest answers with an error of the peer's own, like http.Error. A client of gRPC gets the status that
 // its protocol has for that, without a body ("Trailers-Only").
-func refuse(w http.ResponseWriter, r *http.Request, why string, status int) {
+func refuseRequest(w http.ResponseWriter, r *http.Request, why string, status int) {
 	if kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), "+"); kind != "application/grpc" || r.ProtoMajor != 2 {
 		http.Error(w, why, status)
 		return
@@ -31,6 +31,6 @@ func refuse(w http.ResponseWriter, r *http.Request, why string, status int) {
 	}
 	w.Header().Set("Content-Type", "application/grpc")
 	w.Header().Set("Grpc-Status", strconv.Itoa(int(code)))
-	w.Header().Set("Grpc-Message", url.PathEscape(clip(why)))
+	w.Header().Set("Grpc-Message", url.PathEscape(clipText(why)))
 	w.WriteHeader(http.StatusOK)
 }

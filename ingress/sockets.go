@@ -72,13 +72,13 @@ func (s *Server) openStreams(ctx context.Context, sock *socket) error {
 	srv.Protocols.SetHTTP2(true)
 	srv.Protocols.SetUnencryptedHTTP2(true) // for gRPC
 	requests := &handOver{addr: l.Addr(), conns: make(chan net.Conn), closed: make(chan struct{})}
-	serve := requests.give
+	serve := requests.giveConn
 	switch protocol := sock.port.Load().Protocol(); {
 	case protocol.HasTLS():
 		config := &tls.Config{GetConfigForClient: s.chooseTLS} // it has the keys of session tickets
 		serve = func(conn net.Conn) { s.serveTLS(ctx, &greeting{Conn: conn, port: sock.port.Load()}, config, requests) }
 	case protocol == route.TCP:
-		serve = func(conn net.Conn) { s.relay(ctx, conn, sock.port.Load().Listeners[0], "") }
+		serve = func(conn net.Conn) { s.relayStream(ctx, conn, sock.port.Load().Listeners[0], "") }
 	}
 	s.running.Go(func() { _ = srv.Serve(requests) }) // it ends when that is closed
 	relayed := make(chan struct{})                   // closed once the connections have ended that srv does not have
@@ -163,7 +163,7 @@ type handOver struct {
 	once   sync.Once
 }
 
-func (h *handOver) give(conn net.Conn) {
+func (h *handOver) giveConn(conn net.Conn) {
 	select {
 	case h.conns <- conn:
 	case <-h.closed:

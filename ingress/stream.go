@@ -16,14 +16,14 @@ import (
 
 var errNoRoute = errors.New("no route is attached to the listener")
 
-// relay joins a client with a pod of the listener's route for a host, until both have ended or ctx
+// relayStream joins a client with a pod of the listener's route for a host, until both have ended or ctx
 // does, and closes the connection.
-func (s *Server) relay(ctx context.Context, client net.Conn, l *route.Listener, host string) {
+func (s *Server) relayStream(ctx context.Context, client net.Conn, l *route.Listener, host string) {
 	defer client.Close()
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer s.cfg.Admit(&relayed{client, end})()
-	pod, err := s.backends.connect(ctx, end, l, host)
+	pod, err := s.backends.dialPod(ctx, end, l, host)
 	if err != nil {
 		s.log.DebugContext(ctx, "connection failed", "client", client.RemoteAddr(), "host", host, "err", err)
 		return
@@ -43,8 +43,8 @@ type relayed struct {
 // Close implements net.Conn.
 func (r *relayed) Close() error { r.end(net.ErrClosed); return nil }
 
-// connect dials a pod of the listener's route for a host. end is called when its machine dies.
-func (b *backends) connect(ctx context.Context, end context.CancelCauseFunc, l *route.Listener, host string) (net.Conn, error) {
+// dialPod dials a pod of the listener's route for a host. end is called when its machine dies.
+func (b *backends) dialPod(ctx context.Context, end context.CancelCauseFunc, l *route.Listener, host string) (net.Conn, error) {
 	rule := l.Table.FindStream(host)
 	if rule == nil || l.Closed {
 		return nil, errNoRoute
@@ -127,7 +127,7 @@ func (s *Server) findFlow(ctx context.Context, conn net.PacketConn, client net.A
 		}
 	}
 	ctx, end := context.WithCancelCause(ctx)
-	pod, err := s.backends.connect(ctx, end, sock.port.Load().Listeners[0], "")
+	pod, err := s.backends.dialPod(ctx, end, sock.port.Load().Listeners[0], "")
 	if err != nil {
 		end(err)
 		return nil

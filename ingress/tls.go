@@ -62,14 +62,14 @@ func (s *Server) serveTLS(ctx context.Context, g *greeting, config *tls.Config, 
 	switch {
 	case errors.Is(err, errPassthrough):
 		g.mute, g.replays = false, true
-		s.relay(ctx, g, g.listener, g.host)
+		s.relayStream(ctx, g, g.listener, g.host)
 	case err != nil:
 		s.log.DebugContext(ctx, "handshake failed", "client", g.RemoteAddr(), "host", g.host, "err", err)
 		_ = g.Close() // nothing is lost
 	case g.listener.Protocol == route.TLS:
-		s.relay(ctx, conn, g.listener, g.host)
+		s.relayStream(ctx, conn, g.listener, g.host)
 	default:
-		requests.give(conn)
+		requests.giveConn(conn)
 	}
 }
 
