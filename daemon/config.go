@@ -63,6 +63,7 @@ type Config struct {
 	AuthenticationConfig, AuthorizationConfig string
 	TokenWebhookConfig, TokenWebhookVersion   string
 	API                                       APIConfig
+	History                                   HistoryConfig
 
 	ProxyMode network.ProxyMode // what leads connections to Services to their pods
 }
@@ -90,6 +91,7 @@ func DefaultConfig() Config {
 		ImageHigh:     85,
 		LogLevel:      "info",
 		API:           defaultAPIConfig(),
+		History:       defaultHistoryConfig(),
 
 		TokenWebhookVersion: "v1beta1",
 	}
@@ -102,6 +104,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	addFlagGroup(fs, "Addresses and ports", c.addAddressAndPortFlags)
 	addFlagGroup(fs, "Cluster, first peer only", c.addClusterFlags)
 	addFlagGroup(fs, "Pods on this machine", c.addPodFlags)
+	addFlagGroup(fs, "Metrics and logs", c.History.addFlags)
 	addFlagGroup(fs, "API server", c.addAPIFlags)
 }
 
@@ -246,6 +249,9 @@ func (c *Config) Complete() error {
 	if err := c.API.checkFlags(); err != nil {
 		return err
 	}
+	if err := c.History.checkFlags(); err != nil {
+		return err
+	}
 	if err := c.checkNodePorts(); err != nil {
 		return err
 	}
@@ -343,7 +349,7 @@ func setFlag(fs *pflag.FlagSet, key string, value any) error {
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "proxy-mode", "service-node-port-range", "vip"}
+	return []string{"access-log", "history-copies", "logging", "monitoring", "proxy-mode", "service-node-port-range", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

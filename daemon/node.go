@@ -76,6 +76,7 @@ type node struct {
 	kubelet        *kubelet.Kubelet
 	hostPorts      lb.Feed // from kubelet to proxy
 	fencing        *podFencing
+	historyAPI     http.ServeMux // the paths of the node API below history.Path
 
 	datapath   network.Datapath
 	forwarder  *userspace.Forwarder // nil: the kernel forwards services
@@ -214,7 +215,7 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 		PodCIDRs: n.record.PodCIDRs, Listen: net.JoinHostPort("", strconv.Itoa(n.NodePort)),
 		TLS: n.nodeAPI.serving, ImportImages: n.engine.Import,
 		Authorize: n.nodeAPI.authorize, Limit: n.clients.Limit, Version: n.version, HostPorts: &n.hostPorts, Isolate: n.isolatePod, Labels: n.topologyLabels(),
-		RuntimeHangs: n.replaceEngine, Standalone: n.record.Worker, Metrics: n.nodeAPI.metrics,
+		RuntimeHangs: n.replaceEngine, Standalone: n.record.Worker, Metrics: n.nodeAPI.metrics, History: &n.historyAPI,
 	}
 	if n.exchange != nil {
 		c.ImagePeers, c.TakeImage, c.Metrics = imagePeers{n.exchange}, n.exchange.TakeImported, append(c.Metrics, n.exchange.Metrics())

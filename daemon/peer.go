@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/metrics"
@@ -73,6 +74,7 @@ type peer struct {
 	membership      *membership   // joins Peer objects with gossip's health
 	api             *apiserver.Server
 	peers           peerClient      // as selfUser, for Peer objects
+	history         *history.Mesh   // metrics and logs of all machines
 	programs        *upgrade.Server // replaces the program of this peer, and passes on what is for others
 	sched           *sched.Scheduler
 	control         *controllers.Controllers
@@ -235,6 +237,7 @@ func (p *peer) makeAPI(context.Context) error {
 		records: p.membership.addressesByName, apiOnly: p.membership.apiOnly, troubles: p.troubles, backups: p.schedule, log: log, fencingTime: p.FencingTime,
 		witnesses: p.witnesses.describeWitnesses, port: p.Port,
 	}
+	p.history = p.newHistoryMesh()
 	p.ingressMetrics = ingress.NewMetrics()
 	p.api, err = apiserver.New(apiserver.Config{
 		Peer: p.record.Name, Store: p.store, CheckDisk: p.store.CheckDisk, CheckClock: p.store.CheckClock, Kinds: kinds.All(),

@@ -75,6 +75,8 @@ type Config struct {
 	ImportImages func(context.Context, io.Reader) ([]string, error)
 	// TakeImage gets an image that was imported on another machine, likewise.
 	TakeImage func(ctx context.Context, name string) error
+	// History serves the paths of the node API below history.Path; may be nil.
+	History http.Handler
 	// ImagePeers are asked for images before a registry is; nil for none.
 	ImagePeers images.Peers
 	// Metrics are served by the node API beside the kubelet's own.

@@ -67,6 +67,7 @@ func (k *Kubelet) serveNodeAPI(ctx context.Context) error {
 		Listen: k.cfg.Listen, TLS: k.cfg.TLS, Authorize: k.cfg.Authorize, Limit: k.cfg.Limit, Runtime: k.runtime,
 		Pods: nodePods{k}, Metrics: k.cfg.Kit.Metrics, Kubelet: append(k.allMetrics(), k.cfg.Metrics...), Probes: metrics.Group{probeCount{k}},
 		Cgroups: k.cgroups, CgroupRoot: k.cfg.CgroupRoot, NodeName: k.cfg.NodeName, RootDir: k.cfg.RootDir, ImportImages: k.cfg.ImportImages, TakeImage: k.cfg.TakeImage, Log: k.log,
+		History: k.cfg.History,
 	})
 	if err != nil {
 		return err

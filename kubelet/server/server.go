@@ -24,6 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/metrics"
 	"skein.dev/skein/kubelet/cgroup"
 	"skein.dev/skein/kubelet/cri"
@@ -69,7 +70,9 @@ type Config struct {
 	ImportImages func(context.Context, io.Reader) ([]string, error)
 	// TakeImage gets an image that was imported on another machine; nil if it cannot.
 	TakeImage func(ctx context.Context, name string) error
-	Log       *slog.Logger
+	// History serves the paths below history.Path; may be nil.
+	History http.Handler
+	Log     *slog.Logger
 }
 
 // ErrUnauthenticated is returned, wrapped, by an Authorize that cannot identify
@@ -180,6 +183,9 @@ func (s *Server) Handler() http.Handler {
 		mux.HandleFunc("/exec/{namespace}/{pod}"+uid+"/{container}", s.serveExec)
 		mux.HandleFunc("/attach/{namespace}/{pod}"+uid+"/{container}", s.serveAttach)
 		mux.HandleFunc("/portForward/{namespace}/{pod}"+uid, s.servePortForward)
+	}
+	if s.cfg.History != nil {
+		mux.Handle("POST "+history.Path, s.cfg.History)
 	}
 	mux.HandleFunc("GET /healthz", ServeOK)
 	return RequireAuthorized(s.cfg.Authorize, mux)

@@ -1,0 +1,68 @@
+package daemon
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"skein.dev/skein/api/history"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/identity"
+)
+
+// HistoryConfig says what a machine records of itself and its pods.
+type HistoryConfig struct {
+	Monitoring bool
+	Logging    bool
+	Copies     int // on how many machines that is kept
+}
+
+func defaultHistoryConfig() HistoryConfig {
+	return HistoryConfig{Monitoring: true, Logging: true, Copies: 2}
+}
+
+func (c *HistoryConfig) addFlags(fs *pflag.FlagSet) {
+	fs.BoolVar(&c.Monitoring, "monitoring", c.Monitoring, "record the metrics of this machine and its pods, and answer PromQL for all machines")
+	fs.BoolVar(&c.Logging, "logging", c.Logging, "keep the logs of this machine's pods, also of deleted ones, and search those of all machines")
+	fs.IntVar(&c.Copies, "history-copies", c.Copies, "on how many machines metrics and logs are kept: 2, or 1 (give it to every peer)")
+}
+
+func (c *HistoryConfig) checkFlags() error {
+	if c.Copies != 1 && c.Copies != 2 {
+		return fmt.Errorf("history-copies %d: must be 1 or 2", c.Copies)
+	}
+	return nil
+}
+
+// newHistoryMesh returns this peer's access to the metrics and logs of all machines. It asks
+// their node APIs as the API server does.
+func (p *peer) newHistoryMesh() *history.Mesh {
+	return &history.Mesh{
+		Self: p.record.Name, View: p.pool, Copies: p.History.Copies, Log: p.log.With("component", "history"),
+		HasNode: func(name member.Name) bool { return !p.membership.apiOnly(string(name)) },
+		Transport: &http.Transport{
+			DialTLSContext: p.dialNodeAPI, DisableCompression: true, MaxIdleConnsPerHost: 4, IdleConnTimeout: 2 * history.CopyEvery,
+		},
+	}
+}
+
+// dialNodeAPI connects to the node API of the peer that address names as its host.
+func (p *peer) dialNodeAPI(ctx context.Context, network, address string) (net.Conn, error) {
+	name, _, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, err
+	}
+	machine := member.Find(p.pool.Peers(), name)
+	if machine == nil || len(machine.Addresses) == 0 {
+		return nil, fmt.Errorf("no peer is called %s", name)
+	}
+	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 3 * time.Second}, Config: p.asClient(identity.UseKubeletClient)}
+	dialer.Config.RootCAs = p.keyring.trusted[identity.Serving].Pool()
+	return dialer.DialContext(ctx, network, netip.AddrPortFrom(machine.Addresses[0], uint16(p.NodePort)).String())
+}
