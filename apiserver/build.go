@@ -41,6 +41,7 @@ import (
 	"skein.dev/skein/apiserver/access"
 	"skein.dev/skein/apiserver/aggregation"
 	"skein.dev/skein/apiserver/audit"
+	"skein.dev/skein/apiserver/custommetrics"
 	"skein.dev/skein/apiserver/heartbeat"
 	"skein.dev/skein/apiserver/plugins"
 	"skein.dev/skein/apiserver/registry"
@@ -202,8 +203,9 @@ func (s *Server) buildAggregator(cfg *genericapiserver.RecommendedConfig, kinds 
 	c.EnableMetrics = false
 	c.EnableProfiling = s.cfg.Profiling // here alone: the first server of the chain sees every path
 	agg, err := aggregation.New(aggregation.Config{
-		Generic: c, Kinds: kinds, GroupVersions: groupVersions(s.cfg.Kinds), Replaceable: metricsv1beta1.SchemeGroupVersion, CRDs: s.crdInformer,
-		Objects: s.objects, Informers: s.Informers, CertFile: s.cfg.FrontProxy.CertFile, KeyFile: s.cfg.FrontProxy.KeyFile, Log: s.cfg.Log,
+		Generic: c, Kinds: kinds, GroupVersions: groupVersions(s.cfg.Kinds), CRDs: s.crdInformer,
+		Replaceable: append(custommetrics.GroupVersions(), metricsv1beta1.SchemeGroupVersion),
+		Objects:     s.objects, Informers: s.Informers, CertFile: s.cfg.FrontProxy.CertFile, KeyFile: s.cfg.FrontProxy.KeyFile, Log: s.cfg.Log,
 	})
 	if err != nil {
 		return err
@@ -368,7 +370,7 @@ func (s *Server) installKinds(g *genericapiserver.GenericAPIServer) error {
 			mountHandler(g, h.Path, h.Handler)
 		}
 	}
-	return nil
+	return s.installCustomMetrics(g)
 }
 
 func mountHandler(g *genericapiserver.GenericAPIServer, path string, h http.Handler) {
@@ -391,7 +393,7 @@ func groupVersions(kinds []registry.Kind) []schema.GroupVersion {
 			seen[v.Resource.GroupVersion()] = true
 		}
 	}
-	var out []schema.GroupVersion
+	out := custommetrics.GroupVersions()
 	for gv := range seen {
 		out = append(out, gv)
 	}

@@ -19,6 +19,7 @@ import (
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver/access"
+	"skein.dev/skein/apiserver/custommetrics"
 	"skein.dev/skein/apiserver/fairness"
 	"skein.dev/skein/apiserver/plugins"
 	"skein.dev/skein/apiserver/registry"
@@ -127,6 +128,9 @@ type Config struct {
 	// Profiling serves /debug/pprof and /debug/flags/v, as upstream does. Users need
 	// the right to these paths.
 	Profiling bool
+
+	// QueryMetrics answers for custom and external metrics; nil: monitoring is off.
+	QueryMetrics custommetrics.Querier
 
 	// Kubelet says how node APIs are reached.
 	Kubelet Kubelet

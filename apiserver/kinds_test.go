@@ -141,7 +141,7 @@ func TestDiscoveryListsWhatUpstreamServes(t *testing.T) {
 		// Upstream leaves the figures of nodes and pods to metrics-server, and has dropped the old versions.
 		gv, _, _ := strings.Cut(line, " ")
 		isOld := slices.ContainsFunc(oldversions.GroupVersions(), func(old schema.GroupVersion) bool { return old.String() == gv })
-		if !strings.Contains(line, "skein.dev") && !strings.HasPrefix(line, "metrics.k8s.io/") && !isOld {
+		if !strings.Contains(line, "skein.dev") && !strings.Contains(line, "metrics.k8s.io/") && !isOld {
 			t.Errorf("more than upstream: %s", line)
 		}
 	}

@@ -45,9 +45,9 @@ type Config struct {
 	// resources, whose definitions CRDs knows.
 	Kinds         *genericapiserver.GenericAPIServer
 	GroupVersions []schema.GroupVersion
-	// Replaceable is one of them that yields to a server that users install for
-	// it: metrics-server takes metrics.k8s.io. Its APIService is hidden from them.
-	Replaceable schema.GroupVersion
+	// Replaceable are those of them that yield to a server that users install:
+	// metrics-server takes metrics.k8s.io. Their APIServices are hidden from users.
+	Replaceable []schema.GroupVersion
 	CRDs        cache.SharedIndexInformer
 	Objects     *objects.Reader
 	// Informers returns a factory whose informers read the replica.
@@ -69,7 +69,7 @@ type Aggregator struct {
 // hooks do.
 func New(c Config) (*Aggregator, error) {
 	c.Generic.MergedResourceConfig = aggregator.DefaultAPIResourceConfigSource()
-	c.Generic.RESTOptionsGetter = placeholderOptions{RESTOptionsGetter: c.Generic.RESTOptionsGetter, name: apiServiceName(c.Replaceable)}
+	c.Generic.RESTOptionsGetter = placeholderOptions{RESTOptionsGetter: c.Generic.RESTOptionsGetter, hidden: c.Replaceable}
 	config := &aggregator.Config{
 		GenericConfig: c.Generic,
 		ExtraConfig: aggregator.ExtraConfig{
@@ -133,7 +133,7 @@ func (a *Aggregator) registerGroups() error {
 	}
 	auto := autoregister.NewAutoRegisterController(a.APIRegistrationInformers.Apiregistration().V1().APIServices(), client)
 	for _, gv := range append(slices.Clone(a.cfg.GroupVersions), apiextensionsv1.SchemeGroupVersion) {
-		if gv != a.cfg.Replaceable {
+		if !slices.Contains(a.cfg.Replaceable, gv) {
 			auto.AddAPIServiceToSync(apiService(gv, kindPriority, kindVersionPriority))
 		}
 	}
@@ -170,13 +170,15 @@ func (a *Aggregator) registerGroups() error {
 	})
 }
 
-// registerUnmanagedGroups registers the replaceable group and the old versions whenever nobody
+// registerUnmanagedGroups registers the replaceable groups and the old versions whenever nobody
 // has: it creates their APIServices, and never changes one, for then it is a user's. They lack
 // autoregister's label, by which peers of a release that does not know them would delete them.
 func (a *Aggregator) registerUnmanagedGroups(client aggclient.APIServicesGetter) error {
 	var own []*apiregistrationv1.APIService
-	if slices.Contains(a.cfg.GroupVersions, a.cfg.Replaceable) {
-		own = append(own, apiService(a.cfg.Replaceable, kindPriority, kindVersionPriority))
+	for _, gv := range a.cfg.Replaceable {
+		if slices.Contains(a.cfg.GroupVersions, gv) {
+			own = append(own, apiService(gv, kindPriority, kindVersionPriority))
+		}
 	}
 	for _, gv := range oldversions.GroupVersions() {
 		own = append(own, apiService(gv, oldversions.Priority, oldversions.Priority))

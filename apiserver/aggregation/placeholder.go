@@ -17,14 +17,14 @@ import (
 	"k8s.io/kube-aggregator/pkg/apis/apiregistration"
 )
 
-// placeholderOptions makes the storage of APIServices hide the one of the
+// placeholderOptions makes the storage of APIServices hide that of a
 // replaceable group while it leads to this server. Who installs another server for
 // the group finds none in the way, as on any cluster without: Helm takes over no
 // object that it did not make.
 type placeholderOptions struct {
 	generic.RESTOptionsGetter
 
-	name string
+	hidden []schema.GroupVersion
 }
 
 // GetRESTOptions implements generic.RESTOptionsGetter.
@@ -38,7 +38,7 @@ func (g placeholderOptions) GetRESTOptions(r schema.GroupResource, example runti
 		attrs storage.AttrFunc, triggers storage.IndexerFuncs, indexers *cache.Indexers,
 	) (storage.Interface, factory.DestroyFunc, error) {
 		s, destroy, err := newStorage(c, prefix, key, newFunc, newList, attrs, triggers, indexers)
-		return &placeholderStorage{Interface: s, name: g.name}, destroy, err
+		return &placeholderStorage{Interface: s, hidden: g.hidden}, destroy, err
 	}
 	return o, nil
 }
@@ -48,7 +48,7 @@ func (g placeholderOptions) GetRESTOptions(r schema.GroupResource, example runti
 type placeholderStorage struct {
 	storage.Interface
 
-	name string
+	hidden []schema.GroupVersion
 }
 
 // isHidden reports whether the object is the placeholder, and a user asks for it.
@@ -57,7 +57,7 @@ func (s *placeholderStorage) isHidden(ctx context.Context, obj runtime.Object) b
 		obj = cached.GetObject()
 	}
 	svc, ok := obj.(*apiregistration.APIService)
-	if !ok || svc.Name != s.name || svc.Spec.Service != nil {
+	if !ok || svc.Spec.Service != nil || !slices.Contains(s.hidden, schema.GroupVersion{Group: svc.Spec.Group, Version: svc.Spec.Version}) {
 		return false
 	}
 	who, ok := genericapirequest.UserFrom(ctx)

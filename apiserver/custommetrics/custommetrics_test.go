@@ -1,0 +1,119 @@
+package custommetrics_test
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/discovery/cached/memory"
+	"k8s.io/client-go/restmapper"
+	customclient "k8s.io/metrics/pkg/client/custom_metrics"
+	externalclient "k8s.io/metrics/pkg/client/external_metrics"
+
+	"skein.dev/skein/apiserver"
+	"skein.dev/skein/apiserver/custommetrics"
+	"skein.dev/skein/apiserver/servertest"
+)
+
+func sample(value float64, set string) custommetrics.Sample {
+	all, _ := labels.ConvertSelectorToLabelsMap(set)
+	return custommetrics.Sample{Labels: all, Value: value}
+}
+
+func query(_ context.Context, namespace, query string) ([]custommetrics.Sample, error) {
+	return map[string][]custommetrics.Sample{
+		`default: {__name__="hits_per_second"} or rate({__name__="hits_total"}[2m])`: {
+			sample(1.5, "pod=a,code=200"), sample(2, "pod=a,code=500"), sample(7, "pod=other"), sample(9, "pod=gone"), sample(11, ""),
+		},
+		"default: avg_over_time(skein_ingress_backend_active_requests[1m])": {sample(3, "service=shop"), sample(4, "service=shop"), sample(5, "service=x")},
+		"default: sum(jobs)":      {sample(42, "")},
+		"default: jobs / nothing": {sample(math.NaN(), ""), sample(1e18, "")},
+	}[namespace+": "+query], nil
+}
+
+func startWithObjects(t *testing.T) *servertest.Server {
+	t.Helper()
+	f := servertest.Start(t, func(c *apiserver.Config) { c.QueryMetrics = query })
+	for name, annotations := range map[string]map[string]string{
+		"one": {"metrics.skein.dev/Queue": "sum(jobs)", "metrics.skein.dev/twice": "a", "metrics.skein.dev/nan": "jobs / nothing"},
+		"two": {"metrics.skein.dev/Queue": "sum(jobs)", "metrics.skein.dev/twice": "b"},
+	} {
+		if _, err := f.Admin.AutoscalingV2().HorizontalPodAutoscalers("default").Create(t.Context(), &autoscalingv2.HorizontalPodAutoscaler{
+			ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: annotations},
+			Spec: autoscalingv2.HorizontalPodAutoscalerSpec{
+				MaxReplicas: 2, ScaleTargetRef: autoscalingv2.CrossVersionObjectReference{APIVersion: "apps/v1", Kind: "Deployment", Name: name},
+			},
+		}, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, _ = f.Admin.CoreV1().ServiceAccounts("default").Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "default"}}, metav1.CreateOptions{})
+	for name, app := range map[string]string{"a": "shop", "silent": "shop", "other": "other"} {
+		if _, err := f.Admin.CoreV1().Pods("default").Create(t.Context(), &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": app}},
+			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "i"}}},
+		}, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	servertest.Eventually(t, "discovery has the groups", func() bool {
+		_, lists, err := f.Admin.Discovery().ServerGroupsAndResources()
+		return err == nil && slices.ContainsFunc(lists, func(l *metav1.APIResourceList) bool { return l.GroupVersion == "external.metrics.k8s.io/v1beta1" })
+	})
+	return f
+}
+
+func TestUpstreamsClientsGetMetricsByQueries(t *testing.T) {
+	f := startWithObjects(t)
+	mapper := restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(f.Admin.Discovery()))
+	custom := customclient.NewForConfig(f.AdminConfig(t), mapper, customclient.NewAvailableAPIsGetter(f.Admin.Discovery()))
+	external, all := externalclient.NewForConfigOrDie(f.AdminConfig(t)), labels.Everything()
+	ofPods := func(series labels.Selector) string {
+		list, err := custom.NamespacedMetrics("default").GetForObjects(schema.GroupKind{Kind: "Pod"}, labels.Set{"app": "shop"}.AsSelector(), "hits_per_second", series)
+		if err != nil {
+			return err.Error()
+		}
+		return fmt.Sprint(len(list.Items), " pod: ", list.Items[0].DescribedObject.Name, "=", &list.Items[0].Value, ".")
+	}
+	ofObject := func(c customclient.MetricsInterface, kind, name, metric string) string {
+		v, err := c.GetForObject(schema.ParseGroupKind(kind), name, metric, all)
+		if err != nil {
+			return err.Error()
+		}
+		return "=" + v.Value.String() + "."
+	}
+	ofOutside := func(namespace, metric string) string {
+		list, err := external.NamespacedMetrics(namespace).List(metric, all)
+		if err != nil {
+			return err.Error()
+		}
+		return "=" + list.Items[0].Value.String() + "."
+	}
+	here := custom.NamespacedMetrics("default")
+	for rule, c := range map[string]struct{ got, want string }{
+		"the series of a selected pod are added up": {ofPods(all), "1 pod: a=3500m."},
+		"series can be selected":                    {ofPods(labels.Set{"code": "500"}.AsSelector()), "1 pod: a=2."},
+		"connections are those of all peers":        {ofObject(here, "Service", "shop", "connections"), "=7."},
+		"what has no value is not 0":                {ofObject(here, "Service", "idle", "connections"), "gives no number"},
+		"a sum needs no label":                      {ofObject(here, "Deployment.apps", "d", "Queue"), "=42."},
+		"a namespace has metrics":                   {ofObject(custom.RootScopedMetrics(), "Namespace", "default", "Queue"), "=42."},
+		"no annotation speaks for the cluster":      {ofObject(custom.RootScopedMetrics(), "Node", "n", "twice"), `{__name__="twice"} gives no number`},
+		"an annotation names the query":             {ofOutside("default", "Queue"), "=42."},
+		"but only in its namespace":                 {ofOutside("kube-system", "Queue"), `{__name__="queue"} gives no number`},
+		"two queries for one name are refused":      {ofOutside("default", "twice"), "one and two have different queries"},
+		"NaN and what overflows are no numbers":     {ofOutside("default", "nan"), "gives no number"},
+		"a name is no query":                        {ofOutside("default", "a-b"), "annotation metrics.skein.dev/a-b"},
+	} {
+		if !strings.Contains(c.got, c.want) {
+			t.Errorf("%s: got %q, want %q", rule, c.got, c.want)
+		}
+	}
+}
