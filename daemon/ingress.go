@@ -30,7 +30,7 @@ func (p *peer) makeIngress(ctx context.Context) error {
 	}
 	c := ingress.Config{
 		Kit: kit, Definitions: p.api.Definitions(), View: p.pool, IsInside: p.isInside, Domain: p.ClusterDomain,
-		Metrics: p.ingressMetrics, Limit: link.NewClients(maxVisitors, maxVisitors).Limit, Admit: stage.New(maxVisitors).Enter,
+		Metrics: p.ingressMetrics, Limit: link.NewClients(maxVisitors, maxVisitors).Limit, Admit: stage.New(maxVisitors).Enter, AdmitFlow: stage.New(2048).Enter,
 	}
 	for _, a := range p.Addresses {
 		if !findOfFamily(c.Addresses, a).IsValid() {

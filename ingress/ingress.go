@@ -25,7 +25,6 @@ import (
 	corelisters "k8s.io/client-go/listers/core/v1"
 	networkinglisters "k8s.io/client-go/listers/networking/v1"
 	"k8s.io/client-go/tools/cache"
-	"k8s.io/utils/lru"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"skein.dev/skein/api/component"
@@ -65,7 +64,8 @@ type Config struct {
 	Limit func(net.Listener) net.Listener
 	// Admit bounds, together, requests of HTTP/2 and connections that are passed on. To make room it
 	// closes the connection of one that has not left yet. nil means no bound.
-	Admit func(net.Conn) (leave func())
+	// AdmitFlow does the same for the clients of all UDP ports.
+	Admit, AdmitFlow func(net.Conn) (leave func())
 	// Listen opens a TCP port, by default on all addresses of the machine, and ListenPacket a UDP port.
 	Listen       func(ctx context.Context, port int) (net.Listener, error)
 	ListenPacket func(ctx context.Context, at netip.AddrPort) (net.PacketConn, error)
@@ -84,7 +84,6 @@ type Server struct {
 	backends   *backends
 	certs      *certificates
 	references *references
-	flows      *lru.Cache // of *flow, by flowKey
 	synced     []cache.InformerSynced
 	notes      notes
 
@@ -124,6 +123,9 @@ func (c *Config) setDefaults() {
 	if c.Admit == nil {
 		c.Admit = func(net.Conn) func() { return func() {} }
 	}
+	if c.AdmitFlow == nil {
+		c.AdmitFlow = func(net.Conn) func() { return func() {} }
+	}
 	if c.Metrics == nil {
 		c.Metrics = NewMetrics()
 	}
@@ -155,7 +157,6 @@ func New(c Config) (*Server, error) {
 		},
 		speaker: component.Speaker{Self: c.Kit.Peer, View: c.View, Nodes: core.Nodes().Lister()},
 		certs:   &certificates{secrets: core.Secrets().Lister(), fallback: fallback, log: c.Kit.Log, known: map[types.NamespacedName]parsedSecret{}},
-		flows:   lru.NewWithEvictionFunc(maxFlows, func(_ lru.Key, f any) { f.(*flow).end(nil) }), // nothing else is in it
 		unread:  component.NewDirty[source](), unpublished: component.NewDirty[struct{}](),
 		sockets: map[portKey]*socket{}, told: map[string]string{},
 	}

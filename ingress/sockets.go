@@ -150,7 +150,7 @@ func (s *Server) openDatagrams(ctx context.Context, sock *socket) error {
 			return err
 		}
 		conns = append(conns, conn)
-		s.running.Go(func() { s.serveDatagrams(ctx, conn, sock) })
+		s.running.Go(func() { s.serveDatagrams(ctx, conn.(*net.UDPConn), sock) })
 	}
 	return nil
 }

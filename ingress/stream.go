@@ -7,10 +7,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"time"
 
+	"skein.dev/skein/api/datagram"
 	"skein.dev/skein/api/duplex"
-	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/ingress/route"
 )
 
@@ -74,82 +75,25 @@ func (b *backends) dialPod(ctx context.Context, end context.CancelCauseFunc, l *
 	return secure, nil
 }
 
-const (
-	// maxFlows bounds the clients of all UDP ports. One more ends the flow that has been silent longest.
-	maxFlows = 2048
-	// flowTimeout ends a flow whose pod has said nothing for so long: it may be gone, and the client's
-	// next datagram goes to one that is there.
-	flowTimeout = 30 * time.Second
-	maxDatagram = 1<<16 - 1
-)
-
-// flowKey names the datagrams of one client to one socket.
-type flowKey struct {
-	socket net.PacketConn
-	client string
-}
-
-// flow leads them to one pod.
-type flow struct {
-	pod  net.Conn
-	end  context.CancelCauseFunc
-	done <-chan struct{}
-}
+// flowTimeout ends a flow whose pod has said nothing for so long: it may be gone, and the client's
+// next datagram goes to one that is there.
+const flowTimeout = 30 * time.Second
 
 // serveDatagrams passes on what clients send to conn, until that is closed.
-func (s *Server) serveDatagrams(ctx context.Context, conn net.PacketConn, sock *socket) {
-	buf := make([]byte, maxDatagram)
-	for {
-		n, client, err := conn.ReadFrom(buf)
-		if err != nil {
-			if errors.Is(err, net.ErrClosed) || sleep.For(ctx, acceptAgain) != nil {
-				return
+func (s *Server) serveDatagrams(ctx context.Context, conn *net.UDPConn, sock *socket) {
+	relay := datagram.Relay{
+		Front: conn, Timeout: flowTimeout, RepliesOnly: true,
+		Admit: func(flow net.Conn, _ netip.Addr) func() { return s.cfg.AdmitFlow(flow) },
+		Dial: func(netip.AddrPort) (net.Conn, func(), error) {
+			ctx, end := context.WithCancelCause(ctx)
+			pod, err := s.backends.dialPod(ctx, end, sock.port.Load().Listeners[0], "")
+			if err != nil {
+				end(err)
+				return nil, nil, err
 			}
-			continue
-		}
-		if f := s.findFlow(ctx, conn, client, sock); f != nil {
-			if _, err := f.pod.Write(buf[:n]); err != nil {
-				f.end(err)
-			}
-		}
+			context.AfterFunc(ctx, func() { _ = pod.Close() })
+			return pod, func() { end(nil) }, nil
+		},
 	}
-}
-
-// findFlow returns the flow of a client, which it begins if there is none; nil: no pod takes it.
-func (s *Server) findFlow(ctx context.Context, conn net.PacketConn, client net.Addr, sock *socket) *flow {
-	key := flowKey{conn, client.String()}
-	if known, ok := s.flows.Get(key); ok {
-		f := known.(*flow) // nothing else is in it
-		select {
-		case <-f.done:
-		default:
-			return f
-		}
-	}
-	ctx, end := context.WithCancelCause(ctx)
-	pod, err := s.backends.dialPod(ctx, end, sock.port.Load().Listeners[0], "")
-	if err != nil {
-		end(err)
-		return nil
-	}
-	context.AfterFunc(ctx, func() { _ = pod.Close() })
-	f := &flow{pod: pod, end: end, done: ctx.Done()}
-	s.flows.Add(key, f)
-	s.running.Go(func() { end(returnAnswers(pod, conn, client)) })
-	return f
-}
-
-// returnAnswers passes on what a pod sends, until that fails.
-func returnAnswers(pod net.Conn, to net.PacketConn, client net.Addr) error {
-	buf := make([]byte, maxDatagram)
-	for {
-		_ = pod.SetReadDeadline(time.Now().Add(flowTimeout)) // if it is closed, Read tells
-		n, err := pod.Read(buf)
-		if err == nil {
-			_, err = to.WriteTo(buf[:n], client)
-		}
-		if err != nil {
-			return fmt.Errorf("return answer: %w", err)
-		}
-	}
+	relay.Run()
 }

@@ -14,12 +14,18 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"skein.dev/skein/api/datagram"
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/network/ns"
 )
 
-// dialTimeout is how long a backend may take to accept a connection.
-const dialTimeout = 15 * time.Second
+const (
+	// dialTimeout is how long a backend may take to accept a connection.
+	dialTimeout = 15 * time.Second
+	// flowTimeout is for how long a client keeps its backend without a datagram in either direction.
+	// It is that of the kernel's connection tracking.
+	flowTimeout = 2 * time.Minute
+)
 
 // socket takes the connections to one address and port.
 type socket struct {
@@ -29,8 +35,8 @@ type socket struct {
 	service atomic.Pointer[service]
 
 	// The Forwarder's lock guards these.
-	conn  listener // nil while connections are to be refused, which the kernel does
-	flows *flows   // of UDP
+	conn  listener        // nil while connections are to be refused, which the kernel does
+	flows *datagram.Relay // of UDP
 }
 
 // listener is a *net.TCPListener or a *net.UDPConn.
@@ -81,13 +87,29 @@ func (s *socket) listenLocked(ctx context.Context, filter []unix.SockFilter) err
 		if !ok {
 			return err
 		}
-		s.conn, s.flows = udp, &flows{socket: s, front: udp, byClient: map[netip.AddrPort]*flow{}}
-		s.spawn(s.flows.receiveRequests)
+		s.conn = udp
+		s.relayLocked(udp)
 	}
 	if !s.annexed {
 		s.onMachine.Store(s.at, nil)
 	}
 	return nil
+}
+
+// relayLocked has the datagrams that come to front forwarded until it is closed.
+func (s *socket) relayLocked(front *net.UDPConn) {
+	relay := &datagram.Relay{
+		Front: front, Timeout: flowTimeout,
+		Admit: func(flow net.Conn, client netip.Addr) func() { return s.cfg.AdmitFlow(flow, s.isInside(client)) },
+	}
+	s.flows = relay
+	s.spawn(func(ctx context.Context) {
+		relay.Dial = func(client netip.AddrPort) (net.Conn, func(), error) {
+			c, err := s.dialBackend(ctx, client.Addr())
+			return c, func() {}, err
+		}
+		relay.Run()
+	})
 }
 
 // close stops listening. TCP connections go on.
@@ -102,11 +124,11 @@ func (s *socket) close() {
 var errNoBackend = errors.New("the service has no backend")
 
 // dialBackend connects a client's backend, from the machine.
-func (s *socket) dialBackend(ctx context.Context, client netip.Addr) (c net.Conn, backend netip.AddrPort, err error) {
+func (s *socket) dialBackend(ctx context.Context, client netip.Addr) (c net.Conn, err error) {
 	backend, ok := s.service.Load().chooseBackend(client, s.isInside(client), time.Now())
 	// A socket of ours as the backend would make connections without end.
 	if _, loops := s.onMachine.Load(lb.Front{Addr: backend.Addr(), Protocol: s.at.Protocol, Port: backend.Port()}); !ok || loops {
-		return nil, backend, errNoBackend
+		return nil, errNoBackend
 	}
 	d := net.Dialer{Timeout: dialTimeout, Control: func(_, _ string, raw syscall.RawConn) error {
 		return setOption(raw, unix.SOL_SOCKET, unix.SO_MARK, bypassMark)
@@ -115,7 +137,7 @@ func (s *socket) dialBackend(ctx context.Context, client netip.Addr) (c net.Conn
 		c, err = d.DialContext(ctx, strings.ToLower(s.at.Protocol.String()), backend.String())
 		return err
 	})
-	return c, backend, err
+	return c, err
 }
 
 func setOption(raw syscall.RawConn, level, name, value int) (err error) {

@@ -50,7 +50,7 @@ func (c *cancelOnClose) Close() error {
 // forwardConnection copies between a client and its backend until both have said all. If
 // either fails or ctx ends both are reset, so that none takes a part for the whole.
 func (s *socket) forwardConnection(ctx context.Context, client *net.TCPConn, source netip.Addr) {
-	c, _, _ := s.dialBackend(ctx, source) // the client is told by the reset
+	c, _ := s.dialBackend(ctx, source) // the client is told by the reset
 	backend, ok := c.(*net.TCPConn)
 	if !ok {
 		reset(client)

@@ -273,7 +273,7 @@ func (f *Forwarder) Reap(_ context.Context, services []lb.Service) error {
 			continue
 		}
 		if now, ok := changed[s.service.Load().current().Front]; ok {
-			s.flows.endUnless(now.Leads)
+			s.flows.EndUnless(now.Leads)
 		}
 	}
 	return nil
