@@ -13,8 +13,6 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/ingress"
-	"skein.dev/skein/link"
-	"skein.dev/skein/link/stage"
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/proxy"
 )
@@ -30,7 +28,7 @@ func (p *peer) makeIngress(ctx context.Context) error {
 	}
 	c := ingress.Config{
 		Kit: kit, Definitions: p.api.Definitions(), View: p.pool, IsInside: p.isInside, Domain: p.ClusterDomain,
-		Metrics: p.ingressMetrics, Limit: link.NewClients(maxVisitors, maxVisitors).Limit, Admit: stage.New(maxVisitors).Enter, AdmitFlow: stage.New(2048).Enter,
+		Metrics: p.ingressMetrics, RunDataPlane: p.runDataPlane,
 	}
 	for _, a := range p.Addresses {
 		if !findOfFamily(c.Addresses, a).IsValid() {
@@ -65,10 +63,6 @@ func (p *peer) isInside(a netip.Addr) bool {
 		slices.ContainsFunc(slices.Concat(p.ClusterCIDRs, p.ServiceCIDRs), func(r netip.Prefix) bool { return r.Contains(a) }) ||
 		slices.ContainsFunc(p.pool.Peers(), func(m member.Peer) bool { return slices.Contains(m.Addresses, a) })
 }
-
-// maxVisitors bounds the connections from outside to a machine's ingress, and again their requests of
-// HTTP/2. One more ends the oldest of the address that has most. They cost the daemon up to 50 KiB each.
-const maxVisitors = 8192
 
 // listForeignListeners returns the ports on which programs of the machine listen, without those
 // of the daemon's ingress: a Service of type LoadBalancer may take these, as other ingress

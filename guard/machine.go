@@ -82,6 +82,22 @@ func joinCgroup(name string, pid int) error {
 	return errors.Join(failed...)
 }
 
+// JoinLightCgroup moves this process into the cgroup of that name, as the guard does with its own, and
+// gives that half of their weight for the CPUs.
+func JoinLightCgroup(name string) error {
+	failed := joinCgroup(name, os.Getpid())
+	mounts, err := cgroupMounts()
+	for _, m := range mounts {
+		for file, weight := range map[string]string{"cpu.shares": "512", "cpu.weight": "50"} { // of cgroup v1 and v2
+			path := filepath.Join(m, name, file)
+			if _, missing := os.Stat(path); missing == nil {
+				err = errors.Join(err, os.WriteFile(path, []byte(weight), 0))
+			}
+		}
+	}
+	return errors.Join(failed, err)
+}
+
 // cgroupMounts lists the mount points of the cgroup hierarchies.
 func cgroupMounts() ([]string, error) {
 	f, err := os.Open("/proc/self/mountinfo")

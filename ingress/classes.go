@@ -13,17 +13,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/gateway"
 	"skein.dev/skein/ingress/route"
 )
-
-// listIngressPorts returns the ports of HTTP and HTTPS with the table of some Ingresses.
-func listIngressPorts(table *route.Table) []*route.Port {
-	return []*route.Port{
-		{Number: HTTPPort, Listeners: []*route.Listener{{Protocol: route.HTTP, Table: table}}},
-		{Number: HTTPSPort, Listeners: []*route.Listener{{Protocol: route.HTTPS, Table: table}}},
-	}
-}
 
 // describeClass returns the Gateway of an IngressClass that has addresses of its own, and the updates
 // that show them in its Ingresses.
@@ -31,7 +24,7 @@ func (s *Server) describeClass(class *networkingv1.IngressClass, all []*networki
 	g := &route.Gateway{
 		Owner:       corev1.ObjectReference{APIVersion: networkingv1.SchemeGroupVersion.String(), Kind: "IngressClass", Name: class.Name, UID: class.UID},
 		Service:     types.NamespacedName{Namespace: metav1.NamespaceSystem, Name: gateway.NameService("ingress-" + class.Name)},
-		Annotations: maps.Clone(class.Annotations), Ports: listIngressPorts(table),
+		Annotations: maps.Clone(class.Annotations), Ports: feed.ListIngressPorts(table),
 	}
 	maps.DeleteFunc(g.Annotations, func(key, _ string) bool { return !strings.HasPrefix(key, v1alpha1.SchemeGroupVersion.Group+"/") })
 	var addresses []networkingv1.IngressLoadBalancerIngress

@@ -1,8 +1,6 @@
 package ingress
 
 import (
-	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -15,30 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
-	"skein.dev/skein/ingress/route"
+	"skein.dev/skein/ingress/feed"
 )
-
-// Every tenant may write a Service of type ExternalName, and requests come from the machine: they
-// would reach what listens for it alone, and pass the NetworkPolicies of others. So one leads out
-// of the cluster, or to pods that any pod of its namespace could ask as well.
-var (
-	errInside    = errors.New("it may name a Service in full, as web.shop.svc.cluster.local, or lead out of the cluster: to no address of a pod, a Service or a machine")
-	errIsolated  = errors.New("of another namespace's Service it leads to pods alone that no NetworkPolicy isolates and that are not on their machine's own network. Make the Ingress in that namespace")
-	errDatagrams = errors.New("no UDPRoute leads to one: machines trust some datagrams for coming from a peer")
-	errLent      = errors.New("the client certificate of a Gateway is shown to one only if it is of the Gateway's namespace")
-)
-
-// checkOutside is asked about the address that is connected to, whatever DNS has said before.
-func checkOutside(address string, isInside func(netip.Addr) bool) error {
-	at, err := netip.ParseAddrPort(address)
-	if err != nil {
-		return fmt.Errorf("read address: %w", err)
-	}
-	if a := at.Addr().Unmap().WithZone(""); !a.IsGlobalUnicast() || isInside(a) {
-		return errInside
-	}
-	return nil
-}
 
 // hasAddress reports whether a is a Service's, inside or outside of the cluster. The machine's own
 // kernel would lead a connection there to the pods.
@@ -54,52 +30,63 @@ func (s serviceSource) hasAddress(a netip.Addr) bool {
 	})
 }
 
-// findEndpoints returns where a backend is, and whether that is outside of the cluster.
-func (s serviceSource) findEndpoints(b *route.Backend, network string) (all []endpoint, outside bool, err error) {
+// findEndpoints returns where a backend is.
+func (s serviceSource) findEndpoints(b feed.BackendKey) *feed.Endpoints {
 	svc, err := s.services.Services(b.Service.Namespace).Get(b.Service.Name)
 	if err != nil {
-		return nil, false, errNoEndpoint
+		return &feed.Endpoints{}
 	}
 	if svc.Spec.Type != corev1.ServiceTypeExternalName {
-		return s.listEndpoints(svc, b.Port, network), false, nil
+		return &feed.Endpoints{All: s.listEndpoints(svc, b.Port, b.Network)}
 	}
-	switch {
-	case network == "udp":
-		return nil, false, errDatagrams
-	case b.TLS != nil && b.TLS.Lent:
-		return nil, false, errLent
-	}
-	name, inside := strings.CutSuffix(strings.ToLower(strings.TrimSuffix(svc.Spec.ExternalName, ".")), "."+s.domain)
-	if !inside {
-		if b.Port.Number == 0 {
-			return nil, false, errNoEndpoint
-		}
+	out := &feed.Endpoints{Alias: true}
+	switch name, inside := s.readAlias(svc); {
+	case b.Network == "udp":
+		out.Refused = feed.ErrDatagrams
+	case !inside && b.Port.Number != 0:
 		at := net.JoinHostPort(svc.Spec.ExternalName, strconv.Itoa(int(b.Port.Number)))
-		return []endpoint{{address: at, protocol: readProtocol(findPort(svc, b.Port, network))}}, true, nil
+		out.All, out.Outside = []feed.Endpoint{{Address: at, Protocol: readProtocol(findPort(svc, b.Port, b.Network))}}, true
+	case !inside:
+	case name.Name == "":
+		out.Refused = feed.ErrInside
+	default:
+		if to, err := s.services.Services(name.Namespace).Get(name.Name); err == nil {
+			out.All = s.listEndpoints(to, b.Port, b.Network)
+		}
+		if name.Namespace != svc.Namespace && len(out.All) > 0 {
+			if out.All = slices.DeleteFunc(out.All, func(e feed.Endpoint) bool { return !s.isOpen(name.Namespace, e) }); len(out.All) == 0 {
+				out.Refused = feed.ErrIsolated
+			}
+		}
 	}
-	labels := strings.Split(name, ".")
-	if len(labels) != 3 || labels[2] != "svc" {
-		return nil, false, errInside
+	return out
+}
+
+// readAlias reports whether a Service of type ExternalName has a name of the cluster's domain, and
+// returns the Service that this names; empty: it names none.
+func (s serviceSource) readAlias(svc *corev1.Service) (to types.NamespacedName, inside bool) {
+	name, inside := strings.CutSuffix(strings.ToLower(strings.TrimSuffix(svc.Spec.ExternalName, ".")), "."+s.domain)
+	if labels := strings.Split(name, "."); inside && len(labels) == 3 && labels[2] == "svc" {
+		to = types.NamespacedName{Namespace: labels[1], Name: labels[0]}
 	}
-	to, err := s.services.Services(labels[1]).Get(labels[0])
+	return to, inside
+}
+
+// findAliasedNamespace returns that of the Service which one of type ExternalName names; empty: it names none.
+func (s serviceSource) findAliasedNamespace(alias types.NamespacedName) string {
+	svc, err := s.services.Services(alias.Namespace).Get(alias.Name)
 	if err != nil {
-		return nil, false, errNoEndpoint
+		return ""
 	}
-	all = s.listEndpoints(to, b.Port, network)
-	if to.Namespace == svc.Namespace || len(all) == 0 {
-		return all, false, nil
-	}
-	if all = slices.DeleteFunc(all, func(e endpoint) bool { return !s.isOpen(to.Namespace, e) }); len(all) == 0 {
-		return nil, false, errIsolated
-	}
-	return all, false, nil
+	to, _ := s.readAlias(svc)
+	return to.Namespace
 }
 
 // isOpen reports whether an endpoint is a pod of the namespace that every other pod reaches.
-func (s serviceSource) isOpen(namespace string, e endpoint) bool {
-	pod, err := s.pods.Pods(namespace).Get(e.pod.Name)
-	host, _, _ := net.SplitHostPort(e.address)
-	if err != nil || e.pod.Namespace != namespace || pod.Spec.HostNetwork || !slices.Contains(pod.Status.PodIPs, corev1.PodIP{IP: host}) {
+func (s serviceSource) isOpen(namespace string, e feed.Endpoint) bool {
+	pod, err := s.pods.Pods(namespace).Get(e.Pod.Name)
+	host, _, _ := net.SplitHostPort(e.Address)
+	if err != nil || e.Pod.Namespace != namespace || pod.Spec.HostNetwork || !slices.Contains(pod.Status.PodIPs, corev1.PodIP{IP: host}) {
 		return false
 	}
 	policies, err := s.policies.NetworkPolicies(namespace).List(labels.Everything())

@@ -12,21 +12,18 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/cache"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"skein.dev/skein/ingress/gateway"
-	"skein.dev/skein/ingress/route"
 )
 
 // gatewayKinds watches those kinds of the Gateway API whose definitions are installed.
 type gatewayKinds struct {
 	client      dynamic.Interface
 	definitions cache.SharedIndexInformer
-	changed     func()            // is called when listObjects may return something else
-	deleted     func(route.Owner) // is called for each object that is gone
+	changed     func() // is called when listObjects may return something else
 	watches     map[string]*kindWatch
 }
 
@@ -99,15 +96,7 @@ func (k *gatewayKinds) newInformer(resource schema.GroupVersionResource, empty g
 	if err := informer.SetTransform(func(obj any) (any, error) { return convertObject(obj, empty), nil }); err != nil {
 		return nil, err
 	}
-	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc: func(any) { k.changed() }, UpdateFunc: func(_, _ any) { k.changed() },
-		DeleteFunc: func(obj any) {
-			if o, ok := obj.(gateway.Object); ok {
-				k.deleted(route.Owner{Kind: o.GetObjectKind().GroupVersionKind().Kind, NamespacedName: types.NamespacedName{Namespace: o.GetNamespace(), Name: o.GetName()}})
-			}
-			k.changed()
-		},
-	})
+	_, err := informer.AddEventHandler(onAnyEvent(func(any) { k.changed() }))
 	return informer, err
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -29,6 +30,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/member/membertest"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/ingress/dataplane"
 	"skein.dev/skein/ingress/gateway"
 	"skein.dev/skein/ingress/gateway/gatewaytest"
 )
@@ -40,6 +42,7 @@ type mesh struct {
 	client  *fake.Clientset
 	dynamic *dynamicfake.FakeDynamicClient
 	view    *membertest.View
+	metrics *ingress.Metrics      // may be nil
 	admit   func(net.Conn) func() // may be nil
 
 	mu        sync.Mutex        // guards the fields below
@@ -112,7 +115,10 @@ func (m *mesh) startPeer(t *testing.T, name member.Name) (stop func()) {
 	factory, definitions := informers.NewSharedInformerFactory(m.client, 0), newDefinitions()
 	s, err := ingress.New(ingress.Config{
 		Kit: component.Kit{Peer: name, Informers: factory, Client: m.client}, View: m.view, Definitions: definitions, Dynamic: m.dynamic,
-		Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, IsInside: func(netip.Addr) bool { return false }, AccessLog: m, Admit: m.admit,
+		Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, IsInside: func(netip.Addr) bool { return false }, AccessLog: m, Metrics: m.metrics,
+		RunDataPlane: func(ctx context.Context, channel *os.File) error {
+			return dataplane.Serve(ctx, channel, dataplane.Config{Admit: m.admit})
+		},
 		Listen: func(ctx context.Context, port int) (net.Listener, error) {
 			l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
 			if err == nil {

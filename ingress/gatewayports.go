@@ -4,17 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"net/netip"
 	"strings"
 	"sync"
 	"syscall"
 
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
 	"skein.dev/skein/api/ingressclass"
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/route"
 )
 
@@ -30,21 +33,6 @@ var (
 	errTooMany = fmt.Errorf("the Gateways of a namespace may have %d ports", maxOfNamespace)
 )
 
-// portKey names a port of a Gateway.
-type portKey struct {
-	gateway  types.UID
-	number   int
-	protocol route.Protocol // TLS for all that begin with it
-}
-
-func newPortKey(g *route.Gateway, p *route.Port) portKey {
-	k := portKey{g.Owner.UID, p.Number, p.Protocol()}
-	if k.protocol.HasTLS() {
-		k.protocol = route.TLS
-	}
-	return k
-}
-
 // describePort returns the name and the protocol of a port in its Service.
 func describePort(p *route.Port) (string, corev1.Protocol) {
 	protocol := corev1.ProtocolTCP
@@ -56,17 +44,16 @@ func describePort(p *route.Port) (string, corev1.Protocol) {
 
 // programGateways gives a socket to each port of the Gateways that have their Service, and closes those
 // that are left. It returns their numbers, and whether all have one.
-func (s *Server) programGateways(ctx context.Context, all []*route.Gateway) (numbers map[portKey]int, complete bool) {
-	numbers, complete = map[portKey]int{}, true
-	listed := sync.OnceValue(func() map[int][]portKey { return s.listOwnPorts(all) })
+func (s *Server) programGateways(ctx context.Context, all []*route.Gateway) (numbers map[feed.PortKey]int, complete bool) {
+	numbers, complete = map[feed.PortKey]int{}, true
+	listed := sync.OnceValue(func() map[int][]feed.PortKey { return s.listOwnPorts(all) })
 	counts := map[string]int{} // by namespace
 	for _, g := range all {
 		for _, p := range g.Ports {
-			key := newPortKey(g, p)
+			key := feed.NewPortKey(g, p)
 			var err error
 			switch sock := s.sockets[key]; {
 			case sock != nil:
-				sock.port.Store(p)
 			case s.findService(g) == nil: // a quota may refuse it
 				continue
 			case counts[g.Service.Namespace] >= maxOfNamespace:
@@ -82,12 +69,12 @@ func (s *Server) programGateways(ctx context.Context, all []*route.Gateway) (num
 				continue
 			}
 			counts[g.Service.Namespace]++
-			numbers[key] = s.sockets[key].number
+			numbers[key] = s.sockets[key].Number
 		}
 	}
 	for key, sock := range s.sockets {
 		if numbers[key] == 0 {
-			sock.close()
+			closeSocket(sock)
 			delete(s.sockets, key)
 		}
 	}
@@ -96,15 +83,15 @@ func (s *Server) programGateways(ctx context.Context, all []*route.Gateway) (num
 
 // listOwnPorts returns, by ports of this machine, which ports of Gateways its EndpointSlices lead there.
 // The zero key stands for one of a Service that has outlived its Gateway.
-func (s *Server) listOwnPorts(all []*route.Gateway) map[int][]portKey {
-	keys := map[[3]string]portKey{} // by namespace, Service and the port's name
+func (s *Server) listOwnPorts(all []*route.Gateway) map[int][]feed.PortKey {
+	keys := map[[3]string]feed.PortKey{} // by namespace, Service and the port's name
 	for _, g := range all {
 		for _, p := range g.Ports {
 			name, _ := describePort(p)
-			keys[[3]string{g.Service.Namespace, g.Service.Name, name}] = newPortKey(g, p)
+			keys[[3]string{g.Service.Namespace, g.Service.Name, name}] = feed.NewPortKey(g, p)
 		}
 	}
-	listed := map[int][]portKey{}
+	listed := map[int][]feed.PortKey{}
 	for _, obj := range s.slices.List() {
 		slice, ok := obj.(*discoveryv1.EndpointSlice)
 		if !ok || findPeer(slice) != s.cfg.Kit.Peer || slice.AddressType != readAddressType(s.cfg.Addresses[0]) {
@@ -121,10 +108,10 @@ func (s *Server) listOwnPorts(all []*route.Gateway) map[int][]portKey {
 // openGatewaySocket listens where the port was before, so that a daemon that starts without a quorum
 // is reached. It never does where another is listed too: tenants may write EndpointSlices, and
 // would get the clients of others.
-func (s *Server) openGatewaySocket(ctx context.Context, key portKey, p *route.Port, listed map[int][]portKey) (*socket, error) {
+func (s *Server) openGatewaySocket(ctx context.Context, key feed.PortKey, p *route.Port, listed map[int][]feed.PortKey) (*feed.Socket, error) {
 	taken := map[int]bool{}
 	for _, sock := range s.sockets {
-		taken[sock.number] = true
+		taken[sock.Number] = true
 	}
 	var order []int
 	for i, from := 0, rand.IntN(gatewayPorts); i < gatewayPorts; i++ { // at random: one that was just closed may still get clients
@@ -142,4 +129,47 @@ func (s *Server) openGatewaySocket(ctx context.Context, key portKey, p *route.Po
 		}
 	}
 	return nil, errNoPort
+}
+
+// openSocket listens on a port of the machine. The daemon keeps the socket, and never reads it: while
+// one data plane follows another, clients wait and are not refused.
+func (s *Server) openSocket(ctx context.Context, number int, port *route.Port) (*feed.Socket, error) {
+	sock := &feed.Socket{Number: number}
+	keep := func(conn io.Closer, err error) error {
+		if err != nil {
+			return err
+		}
+		defer conn.Close()                            // a copy stays, for which Go's poller does not wake
+		raw, err := conn.(syscall.Conn).SyscallConn() // as Config promises
+		if err != nil {
+			return err
+		}
+		closed := raw.Control(func(fd uintptr) {
+			var copied int
+			if copied, err = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); err == nil {
+				sock.Files = append(sock.Files, copied)
+			}
+		})
+		return errors.Join(closed, err)
+	}
+	var err error
+	if port.Protocol() != route.UDP {
+		err = keep(s.cfg.Listen(ctx, number))
+	} else {
+		for i := 0; i < len(s.cfg.Addresses) && err == nil; i++ { // one each: an answer must come from the address that was asked
+			err = keep(s.cfg.ListenPacket(ctx, netip.AddrPortFrom(s.cfg.Addresses[i], uint16(number))))
+		}
+	}
+	if err != nil {
+		closeSocket(sock)
+		return nil, fmt.Errorf("listen for %s: %w", port.Protocol(), err)
+	}
+	return sock, nil
+}
+
+// closeSocket closes the daemon's files of a socket. The port is free once the data plane has closed its own.
+func closeSocket(sock *feed.Socket) {
+	for _, fd := range sock.Files {
+		_ = unix.Close(fd) // nothing waits to be written
+	}
 }

@@ -1,8 +1,9 @@
-// Package ingress serves the cluster's Ingresses and Gateways on every full peer: it takes requests
-// and connections from outside, and passes them to pods.
+// Package ingress serves the cluster's Ingresses and Gateways on every full peer: it reads the objects,
+// opens the ports and writes the statuses. Requests and connections are taken by package dataplane, in
+// a process that it starts and feeds.
 //
 // Its invariant: a port is open only while an object asks for it, so that a machine without one
-// can serve something else there.
+// can serve something else there; and a data plane runs only while a port is open.
 package ingress
 
 import (
@@ -14,15 +15,16 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
-	corelisters "k8s.io/client-go/listers/core/v1"
 	networkinglisters "k8s.io/client-go/listers/networking/v1"
 	"k8s.io/client-go/tools/cache"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -30,7 +32,7 @@ import (
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/api/member"
-	"skein.dev/skein/ingress/route"
+	"skein.dev/skein/ingress/feed"
 )
 
 // The ports of HTTP and HTTPS.
@@ -39,9 +41,14 @@ const (
 	HTTPSPort = ingressclass.HTTPSPort
 )
 
-// Config configures a Server; Kit, Addresses and IsInside are required.
+// Config configures a Server; Kit, RunDataPlane, Addresses and IsInside are required.
 type Config struct {
 	Kit component.Kit
+	// RunDataPlane runs dataplane.Serve with a channel, whose file it closes, and returns when that has ended. It
+	// ends it by force when ctx ends.
+	RunDataPlane func(ctx context.Context, channel *os.File) error
+	// HangsAfter is for how long a data plane may leave the daemon without an answer; default 15 s.
+	HangsAfter time.Duration
 	// Addresses are the machine's, at most one of each family. The Services of Gateways lead there.
 	Addresses []netip.Addr
 	// Definitions is an informer of CustomResourceDefinitions that others run, and Dynamic reaches
@@ -56,17 +63,12 @@ type Config struct {
 	IsInside func(netip.Addr) bool
 	// Domain is the cluster's; default cluster.local.
 	Domain string
-	// Metrics count requests; nil: nobody reads them.
+	// Metrics show those of the data plane; nil: nobody reads them.
 	Metrics *Metrics
-	// AccessLog gets a line of JSON for each request; nil: there is no such log.
+	// AccessLog gets whole lines, one of JSON for each request; nil: there is no such log.
 	AccessLog io.Writer
-	// Limit bounds the connections that are accepted; nil means no bound.
-	Limit func(net.Listener) net.Listener
-	// Admit bounds, together, requests of HTTP/2 and connections that are passed on. To make room it
-	// closes the connection of one that has not left yet. nil means no bound.
-	// AdmitFlow does the same for the clients of all UDP ports.
-	Admit, AdmitFlow func(net.Conn) (leave func())
 	// Listen opens a TCP port, by default on all addresses of the machine, and ListenPacket a UDP port.
+	// What they return implements syscall.Conn.
 	Listen       func(ctx context.Context, port int) (net.Listener, error)
 	ListenPacket func(ctx context.Context, at netip.AddrPort) (net.PacketConn, error)
 }
@@ -80,33 +82,28 @@ type Server struct {
 	ingresses  networkinglisters.IngressLister
 	classes    networkinglisters.IngressClassLister
 	speaker    component.Speaker
-	handler    *handler
-	backends   *backends
-	certs      *certificates
-	references *references
+	references *references // of the Gateway API; nil: that is not served
+	reader     feed.Reader // on references
+	secrets    *references // of Ingresses
 	synced     []cache.InformerSynced
 	notes      notes
 
 	unread      *component.Dirty[source]
+	stale       *component.Dirty[types.NamespacedName] // Services whose endpoints may have changed, and their namespaces
 	unpublished *component.Dirty[struct{}]
+	ordered     atomic.Pointer[feed.State] // what the data plane has, or is about to get
 	served      atomic.Pointer[served]
 	open        atomic.Bool // the machine's ports for Ingresses are, or are about to be
 
 	// The fields below are Run's.
-	running      sync.WaitGroup
-	machinePorts []*socket
-	sockets      map[portKey]*socket
-	refused      string            // why machinePorts cannot be opened
-	told         map[string]string // by reason and Ingress: what the last event listed
-}
-
-// serviceSource finds the pods of services.
-type serviceSource struct {
-	services corelisters.ServiceLister
-	slices   cache.Indexer
-	pods     corelisters.PodLister
-	policies networkinglisters.NetworkPolicyLister
-	domain   string
+	machinePorts     map[feed.PortKey]*feed.Socket
+	sockets          map[feed.PortKey]*feed.Socket // of Gateways
+	refused          string                        // why machinePorts cannot be opened
+	told             map[string]string             // by reason and Ingress: what the last event listed
+	watchesEndpoints bool
+	child            *child         // nil: there is none
+	children         sync.WaitGroup // it, and those that finish their last requests
+	lastFailure      time.Time      // of one
 }
 
 func (c *Config) setDefaults() {
@@ -120,12 +117,7 @@ func (c *Config) setDefaults() {
 			return (&net.ListenConfig{}).ListenPacket(ctx, "udp", at.String())
 		}
 	}
-	if c.Admit == nil {
-		c.Admit = func(net.Conn) func() { return func() {} }
-	}
-	if c.AdmitFlow == nil {
-		c.AdmitFlow = func(net.Conn) func() { return func() {} }
-	}
+	c.HangsAfter = cmp.Or(c.HangsAfter, 15*time.Second)
 	if c.Metrics == nil {
 		c.Metrics = NewMetrics()
 	}
@@ -136,17 +128,13 @@ func (c *Config) setDefaults() {
 
 // New takes its informers from the kit. It opens nothing yet.
 func New(c Config) (*Server, error) {
-	if c.IsInside == nil || c.Kit.Informers == nil || len(c.Addresses) == 0 {
-		return nil, errors.New("ingress: Kit, Addresses and IsInside are needed")
+	if c.IsInside == nil || c.RunDataPlane == nil || c.Kit.Informers == nil || len(c.Addresses) == 0 {
+		return nil, errors.New("ingress: Kit, RunDataPlane, Addresses and IsInside are needed")
 	}
 	c.setDefaults()
 	core, networking := c.Kit.Informers.Core().V1(), c.Kit.Informers.Networking().V1()
 	slices := c.Kit.Informers.Discovery().V1().EndpointSlices().Informer()
 	if err := component.IndexSlices(slices); err != nil {
-		return nil, err
-	}
-	fallback, err := newFallback()
-	if err != nil {
 		return nil, err
 	}
 	s := &Server{
@@ -156,16 +144,18 @@ func New(c Config) (*Server, error) {
 			domain: strings.ToLower(cmp.Or(c.Domain, "cluster.local")),
 		},
 		speaker: component.Speaker{Self: c.Kit.Peer, View: c.View, Nodes: core.Nodes().Lister()},
-		certs:   &certificates{secrets: core.Secrets().Lister(), fallback: fallback, log: c.Kit.Log, known: map[types.NamespacedName]parsedSecret{}},
-		unread:  component.NewDirty[source](), unpublished: component.NewDirty[struct{}](),
-		sockets: map[portKey]*socket{}, told: map[string]string{},
+		unread:  component.NewDirty[source](), stale: component.NewDirty[types.NamespacedName](), unpublished: component.NewDirty[struct{}](),
+		machinePorts: map[feed.PortKey]*feed.Socket{}, sockets: map[feed.PortKey]*feed.Socket{}, told: map[string]string{},
 	}
-	s.backends = newBackends(s.serviceSource, c.IsInside, s.tellOfRequest)
-	s.handler = newHandler(s.backends, s.certs, c)
+	s.secrets = &references{changed: func() { s.unread.Add(secretSource) }, informers: map[string]cache.SharedIndexInformer{feed.KindSecret: core.Secrets().Informer()}}
 	s.synced = []cache.InformerSynced{core.Secrets().Informer().HasSynced, networking.NetworkPolicies().Informer().HasSynced}
 	if c.Definitions != nil {
-		s.references = &references{core: core, certs: s.certs}
-		for _, i := range s.references.listInformers() {
+		s.references = &references{changed: func() { s.unread.Add(gatewaySource) }, informers: map[string]cache.SharedIndexInformer{
+			feed.KindService: core.Services().Informer(), feed.KindSecret: core.Secrets().Informer(),
+			feed.KindConfigMap: core.ConfigMaps().Informer(), feed.KindNamespace: core.Namespaces().Informer(),
+		}}
+		s.reader.Find = s.references.findObject
+		for _, i := range s.references.informers {
 			s.synced = append(s.synced, i.HasSynced)
 		}
 	}
@@ -177,16 +167,11 @@ func (s *Server) addHandlers() error {
 	core, networking := s.cfg.Kit.Informers.Core().V1(), s.cfg.Kit.Informers.Networking().V1()
 	reread := onAnyEvent(func(any) { s.unread.Add(ingressSource) })
 	republish := func(any) { s.unpublished.Add(struct{}{}) }
-	forget := func(obj any) {
-		namespace, name, _ := strings.Cut(component.ObjectKey(obj), "/")
-		s.cfg.Metrics.forgetOwner(route.Owner{Kind: route.KindIngress, NamespacedName: types.NamespacedName{Namespace: namespace, Name: name}})
-	}
 	for _, h := range []struct {
 		cache.SharedIndexInformer
 		cache.ResourceEventHandler
 	}{
 		{networking.Ingresses().Informer(), reread},
-		{networking.Ingresses().Informer(), cache.ResourceEventHandlerFuncs{DeleteFunc: forget}},
 		{networking.IngressClasses().Informer(), reread},
 		{core.Services().Informer(), cache.FilteringResourceEventHandler{FilterFunc: func(o any) bool { return ingressclass.TakesPorts(o) || isManaged(o) }, Handler: reread}},
 		{core.Pods().Informer(), cache.FilteringResourceEventHandler{FilterFunc: ingressclass.TakesPorts, Handler: reread}},

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,6 +33,7 @@ import (
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member/membertest"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/ingress/dataplane"
 )
 
 // machine runs a Server; its ports are on the loopback.
@@ -43,17 +45,46 @@ type machine struct {
 	view    *membertest.View
 	metrics *ingress.Metrics
 
-	mu    sync.Mutex // guards the field below
+	hangsAfter time.Duration
+	// inPlace, if set, runs in place of the data plane with that number, counted from 1, if it returns true.
+	inPlace          func(ctx context.Context, n int32, channel *os.File) bool
+	started, running atomic.Int32 // data planes
+	ended            chan error   // of Run
+
+	mu    sync.Mutex // guards the fields below
 	ports map[int]string
+	kill  context.CancelFunc // ends the last data plane
+}
+
+func (m *machine) runDataPlane(ctx context.Context, channel *os.File) error {
+	m.running.Add(1)
+	defer m.running.Add(-1)
+	ctx, kill := context.WithCancel(ctx)
+	defer kill()
+	m.mu.Lock()
+	m.kill = kill
+	m.mu.Unlock()
+	if n := m.started.Add(1); m.inPlace != nil && m.inPlace(ctx, n, channel) {
+		return nil
+	}
+	return dataplane.Serve(ctx, channel, dataplane.Config{})
 }
 
 func startMachine(t *testing.T, objects ...runtime.Object) *machine {
 	t.Helper()
-	m := &machine{client: fake.NewClientset(objects...), events: events.NewFakeRecorder(10), view: membertest.New("n1", "n2"), metrics: ingress.NewMetrics(), ports: map[int]string{}}
+	return newMachine(objects...).start(t)
+}
+
+func newMachine(objects ...runtime.Object) *machine {
+	return &machine{ended: make(chan error, 1), client: fake.NewClientset(objects...), events: events.NewFakeRecorder(10), view: membertest.New("n1", "n2"), metrics: ingress.NewMetrics(), ports: map[int]string{}}
+}
+
+func (m *machine) start(t *testing.T) *machine {
+	t.Helper()
 	factory := informers.NewSharedInformerFactory(m.client, 0)
 	s, err := ingress.New(ingress.Config{
 		Kit: component.Kit{Peer: "n1", Informers: factory, Recorder: m.events}, View: m.view, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
-		IsInside: func(netip.Addr) bool { return m.inside.Load() }, Metrics: m.metrics,
+		IsInside: func(netip.Addr) bool { return m.inside.Load() }, Metrics: m.metrics, RunDataPlane: m.runDataPlane, HangsAfter: m.hangsAfter,
 		Listen: func(ctx context.Context, port int) (net.Listener, error) {
 			if m.refuses.Load() {
 				return nil, syscall.EADDRINUSE
@@ -71,12 +102,11 @@ func startMachine(t *testing.T, objects ...runtime.Object) *machine {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- s.Run(ctx) }()
+	go func() { m.ended <- s.Run(ctx); close(m.ended) }()
 	factory.Start(ctx.Done())
 	t.Cleanup(func() {
 		cancel()
-		if err := <-done; err != nil {
+		if err := <-m.ended; err != nil {
 			t.Error(err)
 		}
 		factory.Shutdown()

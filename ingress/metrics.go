@@ -1,68 +1,94 @@
 package ingress
 
 import (
-	"cmp"
-	"strconv"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+	"google.golang.org/protobuf/proto"
 
-	"skein.dev/skein/api/metrics"
-	"skein.dev/skein/ingress/route"
+	"skein.dev/skein/ingress/feed"
 )
 
-// Metrics counts the requests that went to pods: those of Ingresses under the names that ingress-nginx
-// has for it. It implements prometheus.Collector.
+// gatherWithin is how long a scrape waits for the data plane. It goes on without its metrics then.
+const gatherWithin = 3 * time.Second
+
+// Metrics shows the metrics of the data plane, while one runs. It implements prometheus.Collector.
 type Metrics struct {
-	metrics.Group
-
-	ingresses, routes requestMetrics
+	from atomic.Pointer[metricSource]
 }
 
-type requestMetrics struct {
-	requests *prometheus.CounterVec
-	duration *prometheus.HistogramVec
+type metricSource struct {
+	orders     *feed.Channel
+	hangsAfter time.Duration
 }
 
-// statusClientGone stands for the status of an answer that no client waited for, as nginx has it.
-const statusClientGone = 499
+// NewMetrics returns metrics that show nothing yet.
+func NewMetrics() *Metrics { return &Metrics{} }
 
-// NewMetrics returns metrics that have counted nothing.
-func NewMetrics() *Metrics {
-	build := func(count, duration, of string, labels ...string) requestMetrics {
-		return requestMetrics{
-			requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-				Name: count, Help: "Requests that " + of + " led to pods, by the class of the answer's status, such as 2xx.",
-			}, append(labels, "status")),
-			duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-				Name: duration, Help: "Time from a request's headers to the end of the answer.", Buckets: prometheus.DefBuckets,
-			}, labels),
+// Describe implements prometheus.Collector. It is free to describe nothing.
+func (*Metrics) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
+	from := m.from.Load()
+	if from == nil {
+		return
+	}
+	answer := make(chan feed.Receipt, 1)
+	go func() {
+		var r feed.Receipt
+		_ = from.orders.Call(from.hangsAfter, feed.Order{Gather: true}, &r) // Run learns of it by its own next call
+		answer <- r
+	}()
+	select {
+	case <-time.After(gatherWithin):
+	case r := <-answer:
+		for _, family := range decodeMetrics(r.Metrics) {
+			for _, one := range family.Metric {
+				ch <- newRelayed(family, one)
+			}
 		}
 	}
-	m := &Metrics{
-		ingresses: build("nginx_ingress_controller_requests", "nginx_ingress_controller_request_duration_seconds", "Ingresses", "namespace", "ingress", "service"),
-		routes:    build("skein_gateway_requests_total", "skein_gateway_request_duration_seconds", "routes", "namespace", "route", "service", "kind"),
-	}
-	m.Group = metrics.Group{m.ingresses.requests, m.ingresses.duration, m.routes.requests, m.routes.duration}
-	return m
 }
 
-// countRequest counts a request that has ended.
-func (m *Metrics) countRequest(c *call, took time.Duration) {
-	of, labels := m.routes, []string{c.Owner.Namespace, c.Owner.Name, c.backend.Service.Name, c.Owner.Kind}
-	if c.Owner.Kind == route.KindIngress {
-		of, labels = m.ingresses, labels[:3]
+// decodeMetrics leaves out what is not the ingress's, or not well-formed: a data plane that has been
+// taken over is neither to speak for the API server, nor to make its metrics fail.
+func decodeMetrics(encoded [][]byte) (all []*dto.MetricFamily) {
+	for _, text := range encoded {
+		family := &dto.MetricFamily{}
+		if proto.Unmarshal(text, family) == nil && slices.ContainsFunc([]string{"nginx_ingress_controller_", "skein_gateway_", "skein_ingress_"}, func(prefix string) bool {
+			return strings.HasPrefix(family.GetName(), prefix)
+		}) {
+			all = append(all, family)
+		}
 	}
-	of.duration.WithLabelValues(labels...).Observe(took.Seconds())
-	of.requests.WithLabelValues(append(labels, strconv.Itoa(cmp.Or(c.status, statusClientGone)/100)+"xx")...).Inc()
+	all, _ = prometheus.Gatherers{prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return all, nil })}.Gather() // it returns those that pass its checks
+	return all
 }
 
-// forgetOwner removes what was counted for an Ingress or a route.
-func (m *Metrics) forgetOwner(o route.Owner) {
-	of, labels := m.routes, prometheus.Labels{"namespace": o.Namespace, "route": o.Name, "kind": o.Kind}
-	if o.Kind == route.KindIngress {
-		of, labels = m.ingresses, prometheus.Labels{"namespace": o.Namespace, "ingress": o.Name}
+// relayed is a metric of another process. It implements prometheus.Metric.
+type relayed struct {
+	desc   *prometheus.Desc
+	metric *dto.Metric
+}
+
+func newRelayed(family *dto.MetricFamily, m *dto.Metric) relayed {
+	var labels []string
+	for _, l := range m.Label {
+		labels = append(labels, l.GetName())
 	}
-	of.requests.DeletePartialMatch(labels)
-	of.duration.DeletePartialMatch(labels)
+	return relayed{prometheus.NewDesc(family.GetName(), family.GetHelp(), labels, nil), m}
+}
+
+// Desc implements prometheus.Metric.
+func (r relayed) Desc() *prometheus.Desc { return r.desc }
+
+// Write implements prometheus.Metric.
+func (r relayed) Write(to *dto.Metric) error {
+	to.Label, to.Counter, to.Gauge, to.Histogram = r.metric.Label, r.metric.Counter, r.metric.Gauge, r.metric.Histogram
+	return nil
 }

@@ -2,26 +2,36 @@ package ingress_test
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"skein.dev/skein/ingress"
 )
 
-// listRequests returns how many requests were counted, by their labels.
-func (m *machine) listRequests(t *testing.T) (out []string) {
+// listMetrics returns the values of the metrics whose names begin so, with their labels.
+func listMetrics(t *testing.T, of *ingress.Metrics, prefix string) (out []string) {
 	t.Helper()
 	r := prometheus.NewPedanticRegistry()
-	r.MustRegister(m.metrics)
+	r.MustRegister(of)
 	all, err := r.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, family := range all {
+		if !strings.HasPrefix(family.GetName(), prefix) {
+			continue
+		}
 		for _, figure := range family.Metric {
-			line := fmt.Sprint(figure.GetCounter().GetValue() + float64(figure.GetHistogram().GetSampleCount()))
+			line := fmt.Sprint(figure.GetCounter().GetValue() + figure.GetGauge().GetValue() + float64(figure.GetHistogram().GetSampleCount()))
 			for _, l := range figure.Label {
 				line += " " + l.GetValue()
 			}
@@ -41,7 +51,7 @@ func TestRequestsAreCountedByIngress(t *testing.T) {
 		t.Helper()
 		var got []string
 		for range 300 {
-			if got = m.listRequests(t); slices.Equal(got, want) {
+			if got = listMetrics(t, m.metrics, "nginx_"); slices.Equal(got, want) {
 				return
 			}
 			<-time.After(10 * time.Millisecond)
@@ -53,4 +63,47 @@ func TestRequestsAreCountedByIngress(t *testing.T) {
 		t.Fatal(err)
 	}
 	becomes("2 site ns web", "2 site ns web 2xx")
+}
+
+func TestEachServiceShowsItsLoadFromTheStart(t *testing.T) {
+	t.Parallel()
+	begun, release := make(chan struct{}), make(chan struct{})
+	slow := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { begun <- struct{}{}; <-release }))
+	t.Cleanup(slow.Close)
+	m := newMesh(t, onePeer, `
+Gateway ns/gw: {gatewayClassName: skein, listeners: [{name: http, port: 80, protocol: HTTP}, {name: tcp, port: 81, protocol: TCP}]}
+HTTPRoute ns/r: {parentRefs: [{name: gw}], rules: [{backendRefs: [{name: web, port: 80}]}]}
+TCPRoute ns/r: {parentRefs: [{name: gw}], rules: [{backendRefs: [{name: web, port: 80}]}]}`,
+		slices.Concat(newPods("web", slow.Listener.Addr().String()), newPods("none"), []runtime.Object{newIngress("web", "web", "/", "web"), newIngress("none", "none", "/", "none")})...)
+	m.metrics = ingress.NewMetrics()
+	m.startPeer(t, "n1")
+	becomes := func(name, want string) {
+		t.Helper()
+		eventually(t, func() error {
+			return wantEqual(name, strings.Join(listMetrics(t, m.metrics, "skein_ingress_backend_"+name), ", "), want)
+		})
+	}
+	becomes("requests_total", "0 ns none, 0 ns web")
+	becomes("active_requests", "0 ns none, 0 ns web")
+	ways := []string{m.findPort(t, "ns/gw-skein", "tcp-80"), m.findPort(t, "ns/gw-skein", "tcp-81")}
+	m.mu.Lock()
+	machine := m.ports["n1:80"]
+	m.mu.Unlock()
+	send(t, machine, "http://none/", "")
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	answer := sync.OnceFunc(func() { close(release) })
+	defer answer()
+	for _, at := range append(ways, machine) {
+		asking.Go(func() { send(t, at, "http://web/", "") })
+		<-begun
+	}
+	becomes("active_requests", "0 ns none, 3 ns web")
+	answer()
+	becomes("active_requests", "0 ns none, 0 ns web")
+	becomes("requests_total", "1 ns none, 3 ns web")
+	if err := m.client.NetworkingV1().Ingresses("ns").Delete(t.Context(), "none", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	becomes("requests_total", "3 ns web")
 }

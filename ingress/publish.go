@@ -18,6 +18,7 @@ import (
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/gateway"
 	"skein.dev/skein/ingress/route"
 )
@@ -34,8 +35,9 @@ const (
 // served is what this peer serves now. It is never changed.
 type served struct {
 	gateways []*route.Gateway
-	ports    map[portKey]int // the machine's, for those of the Gateways
+	ports    map[feed.PortKey]int // the machine's, for those of the Gateways
 	updates  []gateway.Update
+	objects  map[feed.Key]gateway.Object // that the Gateways were made of
 	// complete says that gateways has all; before, no Service is deleted.
 	complete bool
 	// needsClass says that the GatewayClass of every mesh is to be made.

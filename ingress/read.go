@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"skein.dev/skein/api/ingressclass"
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/gateway"
 	"skein.dev/skein/ingress/route"
 )
@@ -25,6 +27,8 @@ type ingressPlan struct {
 	onMachines *route.Table     // for the machines' own ports
 	classes    []*route.Gateway // those with addresses of their own
 	updates    []gateway.Update // of their Ingresses
+	objects    map[feed.Key]gateway.Object
+	secrets    map[types.NamespacedName]bool
 }
 
 // readIngresses makes the tables of all Ingresses, and tells about what has no effect.
@@ -39,15 +43,24 @@ func (s *Server) readIngresses() (plan ingressPlan) {
 		}
 	}
 	tables := map[string]*route.Table{"": route.NewTable(byClass[""])}
+	uids := map[string]types.UID{}
 	slices.SortFunc(classes, route.CompareAge)
 	for _, class := range classes {
 		if ingressclass.HasOwnAddress(class) {
-			tables[class.Name] = route.NewTable(byClass[class.Name])
+			tables[class.Name], uids[class.Name] = route.NewTable(byClass[class.Name]), class.UID
 			g, updates := s.describeClass(class, byClass[class.Name], tables[class.Name])
 			plan.classes, plan.updates = append(plan.classes, g), append(plan.updates, updates...)
 		}
 	}
-	plan.onMachines = tables[""]
+	plan.onMachines, plan.objects, plan.secrets = tables[""], map[feed.Key]gateway.Object{}, map[types.NamespacedName]bool{}
+	for name, table := range tables {
+		maps.Copy(plan.secrets, table.ListSecrets())
+		for _, i := range byClass[name] {
+			key := feed.NewKey(i)
+			key.Class = uids[name]
+			plan.objects[key] = i
+		}
+	}
 	s.tellOfIngresses(all, tables)
 	return plan
 }

@@ -1,51 +1,39 @@
 package ingress
 
 import (
-	"crypto/tls"
 	"fmt"
+	"maps"
 	"sync"
 
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/types"
-	coreinformers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/tools/cache"
 
-	"skein.dev/skein/api/component"
+	"skein.dev/skein/ingress/feed"
+	"skein.dev/skein/ingress/gateway"
 )
 
-// references finds what objects of the Gateway API refer to, and knows what it was asked for: other
-// Services, Secrets and ConfigMaps may change without a new translation. It implements gateway.Reader.
+// references finds what rules refer to, and knows what it was asked for: the data plane needs that, and
+// other Services, Secrets and ConfigMaps may change without a new translation.
 type references struct {
-	core    coreinformers.Interface
-	certs   *certificates
-	watched bool
+	informers map[string]cache.SharedIndexInformer // by kind
+	changed   func()                               // is called when something changes that was read
+	watched   bool
 
-	mu   sync.Mutex // guards the field below
-	read map[reference]bool
+	mu   sync.Mutex                  // guards the field below
+	read map[feed.Key]gateway.Object // nil: it does not exist
 }
 
-type reference struct{ kind, key string }
-
-func (r *references) listInformers() map[string]cache.SharedIndexInformer {
-	return map[string]cache.SharedIndexInformer{
-		"Service": r.core.Services().Informer(), "Secret": r.core.Secrets().Informer(),
-		"ConfigMap": r.core.ConfigMaps().Informer(), "Namespace": r.core.Namespaces().Informer(),
-	}
-}
-
-// watchChanges has changed called from now on when something changes that was read. Only its first
-// call counts.
-func (r *references) watchChanges(changed func()) error {
+// watchChanges has changed called from now on. Only its first call counts.
+func (r *references) watchChanges() error {
 	if r.watched {
 		return nil
 	}
-	for kind, informer := range r.listInformers() {
+	for kind, informer := range r.informers {
 		if _, err := informer.AddEventHandler(onAnyEvent(func(obj any) {
+			name, _ := cache.DeletionHandlingObjectToName(obj) // all have one
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			if r.read[reference{kind, component.ObjectKey(obj)}] {
-				changed()
+			if _, ok := r.read[feed.Key{Kind: kind, NamespacedName: name.AsNamespacedName()}]; ok {
+				r.changed()
 			}
 		})); err != nil {
 			return fmt.Errorf("watch objects of kind %s: %w", kind, err)
@@ -59,44 +47,27 @@ func (r *references) watchChanges(changed func()) error {
 func (r *references) forgetReads() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.read = map[reference]bool{}
+	r.read = map[feed.Key]gateway.Object{}
 }
 
-// noteRead is called before an object is read, so that no change is missed in between.
-func (r *references) noteRead(kind, key string) {
+// findObject returns an object as it was when it was first asked for; nil: there is none.
+func (r *references) findObject(key feed.Key) gateway.Object {
+	r.mu.Lock() // so that no change is missed between the reading and the note
+	defer r.mu.Unlock()
+	if _, ok := r.read[key]; !ok {
+		obj, _, _ := r.informers[key.Kind].GetIndexer().GetByKey(cache.NamespacedNameAsObjectName(key.NamespacedName).String()) // an informer's store does not fail
+		r.read[key], _ = obj.(gateway.Object)
+	}
+	return r.read[key]
+}
+
+// listReads returns the objects that were asked for and exist.
+func (r *references) listReads() map[feed.Key]gateway.Object {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.read[reference{kind, key}] = true
-}
-
-// Service implements gateway.Reader.
-func (r *references) Service(name types.NamespacedName) *corev1.Service {
-	r.noteRead("Service", name.String())
-	svc, _ := r.core.Services().Lister().Services(name.Namespace).Get(name.Name) // it fails only if there is none
-	return svc
-}
-
-// ConfigMap implements gateway.Reader.
-func (r *references) ConfigMap(name types.NamespacedName) *corev1.ConfigMap {
-	r.noteRead("ConfigMap", name.String())
-	m, _ := r.core.ConfigMaps().Lister().ConfigMaps(name.Namespace).Get(name.Name) // likewise
-	return m
-}
-
-// Certificate implements gateway.Reader.
-func (r *references) Certificate(name types.NamespacedName) (*tls.Certificate, error) {
-	r.noteRead("Secret", name.String())
-	return r.certs.readSecret(name)
-}
-
-// NamespaceLabels implements gateway.Reader.
-func (r *references) NamespaceLabels(name string) labels.Set {
-	r.noteRead("Namespace", name)
-	ns, err := r.core.Namespaces().Lister().Get(name)
-	if err != nil {
-		return nil
-	}
-	return ns.Labels
+	all := maps.Clone(r.read)
+	maps.DeleteFunc(all, func(_ feed.Key, obj gateway.Object) bool { return obj == nil })
+	return all
 }
 
 // onAnyEvent returns a handler that calls f with each object that is added, updated or deleted.

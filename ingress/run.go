@@ -2,13 +2,17 @@ package ingress
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/cache"
 
+	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/gateway"
 	"skein.dev/skein/ingress/route"
 )
@@ -19,6 +23,7 @@ type source int
 const (
 	ingressSource source = iota
 	gatewaySource
+	secretSource // the Secrets that Ingresses name
 )
 
 const (
@@ -28,7 +33,8 @@ const (
 	withdrawWithin, withdrawPause = time.Second, 250 * time.Millisecond
 )
 
-// Run serves until ctx ends. Requests that have begun then have a moment to finish.
+// Run serves until ctx ends. Requests that have begun then have a moment to finish. It fails if
+// one data plane after the other does.
 func (s *Server) Run(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), s.synced...) {
 		return nil
@@ -40,14 +46,7 @@ func (s *Server) Run(ctx context.Context) error {
 		helpers.Wait()
 		s.stopServing(context.WithoutCancel(ctx))
 	}()
-	if s.cfg.View != nil {
-		helpers.Go(func() { s.backends.machines.followMembers(ctx, s.cfg.View) })
-	}
-	helpers.Go(func() { s.backends.mirrors.sendCopies(ctx, s.backends) })
 	helpers.Go(func() { s.publishState(ctx) })
-	if s.cfg.AccessLog != nil { // it is not waited for: its disk may hang
-		go s.handler.lines.writeLines(ctx, s.cfg.AccessLog, s.log)
-	}
 	if s.cfg.Definitions != nil {
 		helpers.Go(func() {
 			if cache.WaitForCacheSync(ctx.Done(), s.cfg.Definitions.HasSynced) {
@@ -59,48 +58,124 @@ func (s *Server) Run(ctx context.Context) error {
 	return s.followObjects(ctx, &helpers)
 }
 
-// followObjects brings the sockets up to date whenever objects change, until ctx ends.
+// plan is what the objects ask of this peer, as far as they have been read.
+type plan struct {
+	kinds     *gatewayKinds
+	ingresses ingressPlan
+	gateways  served
+	backends  map[feed.BackendKey]bool
+	served    served           // once the data plane has state
+	state     feed.State       // for the data plane
+	again     <-chan time.Time // when ports are tried again that could not be opened
+}
+
+// followObjects brings the sockets and the data plane up to date whenever something changes, until ctx ends.
 func (s *Server) followObjects(ctx context.Context, helpers *sync.WaitGroup) error {
-	kinds := &gatewayKinds{
-		client: s.cfg.Dynamic, definitions: s.cfg.Definitions, watches: map[string]*kindWatch{},
-		changed: func() { s.unread.Add(gatewaySource) }, deleted: s.cfg.Metrics.forgetOwner,
+	p := &plan{
+		kinds:    &gatewayKinds{client: s.cfg.Dynamic, definitions: s.cfg.Definitions, watches: map[string]*kindWatch{}, changed: func() { s.unread.Add(gatewaySource) }},
+		gateways: served{complete: s.cfg.Definitions == nil},
 	}
-	var ingresses ingressPlan
-	gateways := served{complete: s.cfg.Definitions == nil}
-	var again <-chan time.Time
-	for {
+	for ctx.Err() == nil {
+		began, unread := time.Now(), s.unread.Take()
+		var members <-chan struct{}
+		var err error
+		if len(unread) > 0 {
+			err = s.readObjects(ctx, p, unread, helpers)
+		}
+		if err == nil {
+			p.state.Backends, err = s.resolveBackends(p.backends, p.state.Backends)
+		}
+		if s.cfg.View != nil {
+			members, p.state.Dead = s.cfg.View.Changed(), listDead(s.cfg.View)
+		}
+		took := time.Since(began)
+		if err == nil {
+			err = s.feedDataPlane(ctx, p.state)
+		}
+		if err != nil {
+			return err
+		}
+		if len(unread) > 0 {
+			s.open.Store(len(s.machinePorts) > 0) // only now has the data plane closed them
+			s.served.Store(new(p.served))
+			s.unpublished.Add(struct{}{})
+		}
+		_ = sleep.For(ctx, took) // objects that never stop changing get half a core
 		select {
 		case <-ctx.Done():
-			return nil
 		case <-s.unread.Wake():
-		case <-again:
-			again = nil
+		case <-s.stale.Wake():
+		case <-members:
+		case <-s.child.failure():
+		case <-p.again:
+			p.again = nil
 			s.unread.Add(ingressSource)
 		}
-		began, unread := time.Now(), s.unread.Take()
-		if _, ok := unread[ingressSource]; ok {
-			ingresses = s.readIngresses()
-			s.programMachinePorts(ctx, ingresses.onMachines)
-		}
-		if _, ok := unread[gatewaySource]; ok && s.cfg.Definitions.HasSynced() {
-			if err := kinds.followDefinitions(ctx, helpers); err != nil {
-				return err
-			}
-			if err := s.readGateways(kinds, &gateways); err != nil {
-				return err
-			}
-		}
-		state := gateways
-		state.gateways, state.updates = slices.Concat(ingresses.classes, gateways.gateways), slices.Concat(ingresses.updates, gateways.updates)
-		var open bool
-		state.ports, open = s.programGateways(ctx, state.gateways)
-		if again == nil && (!open || s.refused != "") {
-			again = time.After(retryAfter)
-		}
-		s.served.Store(&state)
-		s.unpublished.Add(struct{}{})
-		_ = sleep.For(ctx, time.Since(began)) // objects that never stop changing get half a core
 	}
+	return nil
+}
+
+func listDead(view member.View) (out []member.Name) {
+	for _, p := range view.Peers() {
+		if p.State == member.Dead {
+			out = append(out, p.Name)
+		}
+	}
+	return out
+}
+
+// readObjects reads what has changed into p, and opens and closes the sockets.
+func (s *Server) readObjects(ctx context.Context, p *plan, unread map[source]struct{}, helpers *sync.WaitGroup) error {
+	if _, ok := unread[ingressSource]; ok {
+		p.ingresses = s.readIngresses()
+		s.programMachinePorts(ctx, p.ingresses.onMachines)
+	}
+	if _, ok := unread[gatewaySource]; ok && s.cfg.Definitions.HasSynced() {
+		if err := p.kinds.followDefinitions(ctx, helpers); err != nil {
+			return err
+		}
+		if err := s.readGateways(p.kinds, &p.gateways); err != nil {
+			return err
+		}
+	}
+	p.served = p.gateways
+	p.served.gateways, p.served.updates = slices.Concat(p.ingresses.classes, p.gateways.gateways), slices.Concat(p.ingresses.updates, p.gateways.updates)
+	var open bool
+	p.served.ports, open = s.programGateways(ctx, p.served.gateways)
+	if p.again == nil && (!open || s.refused != "") {
+		p.again = time.After(retryAfter)
+	}
+	ports := feed.ListIngressPorts(p.ingresses.onMachines)[:1] // both have the one table
+	for _, g := range p.served.gateways {
+		ports = append(ports, g.Ports...)
+	}
+	secrets, err := s.readSecrets(p.ingresses.secrets)
+	p.backends = listBackends(ports)
+	p.state.Objects, p.state.Sockets = mergeMaps(p.ingresses.objects, p.gateways.objects, secrets), mergeMaps(s.machinePorts, s.sockets)
+	return err
+}
+
+// mergeMaps returns a new map, in which the last value of a key counts.
+func mergeMaps[K comparable, V any](all ...map[K]V) map[K]V {
+	out := map[K]V{}
+	for _, m := range all {
+		maps.Copy(out, m)
+	}
+	return out
+}
+
+// readSecrets returns those of Ingresses, and has them followed.
+func (s *Server) readSecrets(names map[types.NamespacedName]bool) (map[feed.Key]gateway.Object, error) {
+	if len(names) > 0 {
+		if err := s.secrets.watchChanges(); err != nil {
+			return nil, err
+		}
+	}
+	s.secrets.forgetReads()
+	for name := range names {
+		s.secrets.findObject(feed.Key{Kind: feed.KindSecret, NamespacedName: name})
+	}
+	return s.secrets.listReads(), nil
 }
 
 // readGateways translates the objects of the Gateway API into to, which stays as it is while some are
@@ -111,19 +186,21 @@ func (s *Server) readGateways(kinds *gatewayKinds, to *served) error {
 		return nil
 	}
 	if len(all) > 0 {
-		if err := s.references.watchChanges(kinds.changed); err != nil {
+		if err := s.references.watchChanges(); err != nil {
 			return err
 		}
 	}
 	s.references.forgetReads()
-	plan := gateway.Translate(all, s.references, time.Now())
+	plan := gateway.Translate(all, &s.reader, time.Now())
 	*to = served{gateways: plan.Gateways, updates: plan.Updates, complete: true, needsClass: plan.NeedsClass && kinds.watches["gatewayclasses"] != nil}
-	s.backends.pods.keepTransports(plan.TLSKeys)
-	s.backends.outside.keepTransports(plan.TLSKeys)
+	to.objects = s.references.listReads()
+	for _, obj := range all {
+		to.objects[feed.NewKey(obj)] = obj
+	}
 	return nil
 }
 
-// programMachinePorts serves a table on the machine's own ports of HTTP and HTTPS: on both, or on none.
+// programMachinePorts opens the machine's own ports of HTTP and HTTPS if a table needs them: both, or none.
 func (s *Server) programMachinePorts(ctx context.Context, table *route.Table) {
 	if table.IsEmpty() || s.givesWay() {
 		s.closeMachinePorts()
@@ -131,9 +208,9 @@ func (s *Server) programMachinePorts(ctx context.Context, table *route.Table) {
 		return
 	}
 	s.open.Store(true) // first: nobody is to take them for another program's
-	for i, port := range listIngressPorts(table) {
-		if i < len(s.machinePorts) {
-			s.machinePorts[i].port.Store(port)
+	for _, port := range feed.ListIngressPorts(table) {
+		key := feed.NewPortKey(nil, port)
+		if s.machinePorts[key] != nil {
 			continue
 		}
 		sock, err := s.openSocket(ctx, port.Number, port)
@@ -144,20 +221,19 @@ func (s *Server) programMachinePorts(ctx context.Context, table *route.Table) {
 			s.readIngresses() // tells
 			return
 		}
-		s.machinePorts = append(s.machinePorts, sock)
+		s.machinePorts[key] = sock
 	}
 	s.refused = ""
 }
 
 func (s *Server) closeMachinePorts() {
 	for _, sock := range s.machinePorts {
-		sock.close()
+		closeSocket(sock)
 	}
-	s.machinePorts = nil
-	s.open.Store(false)
+	clear(s.machinePorts)
 }
 
-// stopServing sends the clients of Gateways to other peers, closes all sockets and waits for their end.
+// stopServing sends the clients of Gateways to other peers, closes all sockets and waits for the data plane's end.
 func (s *Server) stopServing(ctx context.Context) {
 	if state := s.served.Swap(nil); state != nil && len(s.sockets) > 0 {
 		limited, cancel := context.WithTimeout(ctx, withdrawWithin)
@@ -171,5 +247,7 @@ func (s *Server) stopServing(ctx context.Context) {
 	}
 	s.closeMachinePorts()
 	s.programGateways(ctx, nil)
-	s.running.Wait()
+	s.retireChild()
+	s.open.Store(false)
+	s.children.Wait()
 }

@@ -23,6 +23,7 @@ import (
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/gateway"
 	"skein.dev/skein/ingress/route"
 )
@@ -175,7 +176,7 @@ func (s *Server) hasConfirmed(peer member.Name, g *route.Gateway) bool {
 }
 
 // writeSlices lists this peer as an endpoint of a Gateway's Service, with the ports on which it listens.
-func (s *Server) writeSlices(ctx context.Context, g *route.Gateway, ports map[portKey]int, ready bool) error {
+func (s *Server) writeSlices(ctx context.Context, g *route.Gateway, ports map[feed.PortKey]int, ready bool) error {
 	svc := s.findService(g)
 	if svc == nil || svc.DeletionTimestamp != nil {
 		return nil
@@ -208,7 +209,7 @@ func isUpToDate(have, want *discoveryv1.EndpointSlice) bool {
 		equality.Semantic.DeepEqual([]any{have.OwnerReferences, have.Endpoints, have.Ports}, []any{want.OwnerReferences, want.Endpoints, want.Ports})
 }
 
-func (s *Server) describeSlice(g *route.Gateway, svc *corev1.Service, a netip.Addr, ports map[portKey]int) *discoveryv1.EndpointSlice {
+func (s *Server) describeSlice(g *route.Gateway, svc *corev1.Service, a netip.Addr, ports map[feed.PortKey]int) *discoveryv1.EndpointSlice {
 	self := string(s.cfg.Kit.Peer)
 	slice := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{
@@ -225,7 +226,7 @@ func (s *Server) describeSlice(g *route.Gateway, svc *corev1.Service, a netip.Ad
 		}},
 	}
 	for _, p := range g.Ports {
-		if number := ports[newPortKey(g, p)]; number != 0 {
+		if number := ports[feed.NewPortKey(g, p)]; number != 0 {
 			name, protocol := describePort(p)
 			slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &name, Protocol: &protocol, Port: new(int32(number))})
 		}

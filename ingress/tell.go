@@ -8,8 +8,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/route"
 )
 
@@ -37,13 +39,32 @@ func (n *notes) isDue(key string, now time.Time) bool {
 	return true
 }
 
-// tellOfRequest implements tellFunc.
-func (s *Server) tellOfRequest(c *call, reason, note string) {
-	about := &corev1.ObjectReference{APIVersion: gatewayv1.GroupVersion.String(), Kind: c.Owner.Kind, Namespace: c.Owner.Namespace, Name: c.Owner.Name, UID: c.Owner.UID}
-	if c.Owner.Kind == route.KindIngress {
+// tellOfTrouble tells the owner of a rule what became of a request, if the data plane has that owner and
+// that backend.
+func (s *Server) tellOfTrouble(t feed.Trouble) {
+	state, service := s.ordered.Load(), t.Backend.Service
+	key := feed.Key{Kind: t.Owner.Kind, NamespacedName: t.Owner.NamespacedName}
+	about := &corev1.ObjectReference{APIVersion: gatewayv1.GroupVersion.String(), Kind: key.Kind, Namespace: key.Namespace, Name: key.Name}
+	owner := state.Objects[key]
+	if key.Kind == route.KindIngress { // whose key has its class
 		about.APIVersion = networkingv1.SchemeGroupVersion.String()
+		if i, err := s.ingresses.Ingresses(key.Namespace).Get(key.Name); err == nil {
+			owner = i
+		}
 	}
-	s.tellOnce(about, c.backend.Service.Name, reason, note)
+	if owner == nil || state.Backends[t.Backend] == nil {
+		return
+	}
+	about.UID = owner.GetUID()
+	if t.Refused != "" {
+		s.tellOnce(about, service.Name, "ExternalNameRefused", fmt.Sprintf("Service %s is of type ExternalName: %v", service.Name, t.Refused))
+		return
+	}
+	// Only the pod's own machine is let through unasked, so that a rule works by one machine and not by the next.
+	if policies, _ := s.policies.NetworkPolicies(service.Namespace).List(labels.Everything()); len(policies) > 0 { // an informer's lister does not fail
+		s.tellOnce(about, service.Name, "PodNotReached",
+			fmt.Sprintf("Pod %s of service %s does not answer. If a NetworkPolicy isolates it, that must allow the addresses of all machines, by ipBlock", t.Pod, service.Name))
+	}
 }
 
 // tell records an event about an object, unless it has just had one with this reason.

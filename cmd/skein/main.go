@@ -1,5 +1,5 @@
 // Command skein is the whole mesh in one binary. Which program it is today
-// depends on its name: containerd, kubectl, or skein itself.
+// depends on its name: containerd, kubectl, the ingress's data plane, or skein itself.
 package main
 
 import (
@@ -50,6 +50,12 @@ func run(ctx context.Context, name string) int {
 		defer stop()
 		if err := containerd.Main(ctx, os.Args); err != nil {
 			_, _ = fmt.Fprintln(os.Stderr, "containerd:", err)
+			return 1
+		}
+		return 0
+	case daemon.DataPlaneProgram:
+		if err := daemon.ServeDataPlane(ctx, os.Args[1:], os.Stderr); err != nil {
+			_, _ = fmt.Fprintln(os.Stderr, name+":", err)
 			return 1
 		}
 		return 0

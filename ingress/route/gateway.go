@@ -41,6 +41,14 @@ const (
 // HasTLS reports whether clients begin with a TLS handshake.
 func (p Protocol) HasTLS() bool { return p == HTTPS || p == TLS || p == Passthrough }
 
+// Network returns "udp" or "tcp".
+func (p Protocol) Network() string {
+	if p == UDP {
+		return "udp"
+	}
+	return "tcp"
+}
+
 // Port is a port as clients know it.
 type Port struct {
 	Number int

@@ -90,6 +90,51 @@ func (t *Table) ListCertificates(host string) (out []types.NamespacedName) {
 	return out
 }
 
+// ListBackends yields the backends that have a Service, those of mirrors too. It may repeat some.
+func (t *Table) ListBackends() iter.Seq[*Backend] {
+	return func(yield func(*Backend) bool) {
+		seen := map[*Backend]bool{} // hosts share rules, and these their backends
+		for _, rules := range t.byHost {
+			for _, r := range rules {
+				if seen[&r.Backends[0]] {
+					continue
+				}
+				seen[&r.Backends[0]] = true
+				for i := range r.Backends {
+					b := &r.Backends[i]
+					if b.Service.Name == "" {
+						continue
+					}
+					if !yield(b) || slices.ContainsFunc(b.Filters.Mirrors, func(m Mirror) bool { return !yield(&m.Backend) }) {
+						return
+					}
+				}
+			}
+		}
+	}
+}
+
+// ListSecrets returns all that its Ingresses name, for certificates and for users.
+func (t *Table) ListSecrets() map[types.NamespacedName]bool {
+	all := map[types.NamespacedName]bool{}
+	for _, name := range t.certificates {
+		all[name] = true
+	}
+	for _, names := range t.secrets {
+		for _, name := range names {
+			all[name] = true
+		}
+	}
+	for _, rules := range t.byHost {
+		for _, r := range rules {
+			if name := r.Options.Access.Users; name.Name != "" {
+				all[name] = true
+			}
+		}
+	}
+	return all
+}
+
 // ListLoneCanaries returns the paths of a canary Ingress that lead nowhere, since no ordinary one of
 // its namespace has them, or another canary was first.
 func (t *Table) ListLoneCanaries(ingress types.NamespacedName) []string {

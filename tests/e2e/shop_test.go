@@ -8,8 +8,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -66,6 +68,31 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 		}
 	})
 
+	t.Run("by processes without privileges, which are replaced", func(t *testing.T) {
+		before := listDataPlanes(t)
+		for _, pid := range before {
+			status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+			for _, want := range []string{"Uid:\t60990\t60990\t60990", "Gid:\t60990\t60990\t60990", "CapPrm:\t0000000000000000", "NoNewPrivs:\t1"} {
+				if !strings.Contains(string(status), want) {
+					t.Errorf("process %d lacks %q:\n%s", pid, want, status)
+				}
+			}
+			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := askBoth(); err != nil || len(before) != len(peers) {
+			t.Errorf("right after the end of the processes %v: %v", before, err)
+		}
+		const want = `skein_ingress_backend_active_requests{namespace="shop",service="catalog"} 0`
+		eventually(t, want, 30*time.Second, func() error {
+			if !strings.Contains(kubectl(t, "get", "--raw", "/metrics"), want) {
+				return errors.New("the API's metrics lack it")
+			}
+			return nil
+		})
+	})
+
 	t.Run("a Gateway on the machines' addresses", func(t *testing.T) {
 		installGatewayAPI(t, "gatewayclasses", "gateways", "httproutes")
 		file := filepath.Join(dir, "gateway.yaml")
@@ -104,6 +131,22 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 		kubectl(t, "-n", "shop", "rollout", "status", "deployment/catalog", "--timeout=90s")
 	})
 
+	t.Run("not even a process that is stopped outlives its daemon", func(t *testing.T) {
+		skipUnlessNightly(t)
+		pid := listDataPlanes(t)[0]
+		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+			t.Fatal(err)
+		}
+		skein(t, "lab", "kill", peers[0], "--daemon-only")
+		eventually(t, "another in its place", 30*time.Second, func() error {
+			if now := listDataPlanes(t); len(now) != len(peers) || now[0] == pid {
+				return fmt.Errorf("there are %v, and %d was that of the daemon", now, pid)
+			}
+			return askBoth()
+		})
+		healthy(t)
+	})
+
 	t.Run("also when the announcing peer is lost", func(t *testing.T) {
 		skipUnlessNightly(t)
 		lost := answerer(t, netip.MustParseAddr(shopAddress))
@@ -117,6 +160,23 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 		eventually(t, "answers after the loss of "+lost, 40*time.Second, askBoth)
 		t.Logf("the shop answers again %v after %s was lost", time.Since(began), lost)
 	})
+}
+
+// listDataPlanes returns the processes of the lab's peers that take the clients of Ingresses.
+func listDataPlanes(t *testing.T) (pids []int) {
+	t.Helper()
+	for _, peer := range peers {
+		network := skein(t, "lab", "exec", peer, "--", "readlink", "/proc/self/ns/net")
+		all, _ := filepath.Glob("/proc/[0-9]*") // the pattern is good
+		for _, dir := range all {
+			name, _ := os.ReadFile(dir + "/comm") // the process may have gone
+			if its, _ := os.Readlink(dir + "/ns/net"); string(name) == "skein-ingress\n" && its == strings.TrimSpace(network) {
+				pid, _ := strconv.Atoi(filepath.Base(dir))
+				pids = append(pids, pid)
+			}
+		}
+	}
+	return pids
 }
 
 // installGatewayAPI installs the definitions of some resources until the test ends.

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -16,6 +17,7 @@ import (
 
 	"skein.dev/skein/apiserver/servertest"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/ingress/dataplane"
 )
 
 func TestIngressesAreServedFromAnAPIApart(t *testing.T) {
@@ -25,6 +27,9 @@ func TestIngressesAreServedFromAnAPIApart(t *testing.T) {
 	s, err := ingress.New(ingress.Config{
 		Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
 		Kit:       kit, IsInside: func(netip.Addr) bool { return true },
+		RunDataPlane: func(ctx context.Context, channel *os.File) error {
+			return dataplane.Serve(ctx, channel, dataplane.Config{})
+		},
 		Listen: func(ctx context.Context, port int) (net.Listener, error) {
 			l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
 			if err == nil && port == ingress.HTTPPort {

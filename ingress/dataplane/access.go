@@ -1,4 +1,4 @@
-package ingress
+package dataplane
 
 import (
 	"bytes"
@@ -16,14 +16,14 @@ import (
 	"github.com/tg123/go-htpasswd"
 	"golang.org/x/crypto/bcrypt"
 	corev1 "k8s.io/api/core/v1"
-	corelisters "k8s.io/client-go/listers/core/v1"
 
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/route"
 )
 
 // doorkeeper lets clients in, as their Ingress wants.
 type doorkeeper struct {
-	secrets corelisters.SecretLister
+	secrets *feed.Reader
 
 	comparing chan struct{} // has a value while a password is compared, which is made to be slow: one at a time
 
@@ -52,13 +52,14 @@ func (k *doorkeeper) letIn(w http.ResponseWriter, r *http.Request, a route.Acces
 	case a.Users.Name == "":
 		return true
 	}
-	secret, err := k.secrets.Secrets(a.Users.Namespace).Get(a.Users.Name)
-	if err != nil {
+	secret := k.secrets.Secret(a.Users)
+	if secret == nil {
 		refuseRequest(w, r, "the Ingress lets nobody in: the Secret with its users cannot be read", http.StatusServiceUnavailable)
 		return false
 	}
 	name, password, asked := r.BasicAuth()
 	if asked {
+		var err error
 		if asked, err = k.checkPassword(r.Context(), secret, a.UsersAreKeys, name, password); err != nil {
 			refuseRequest(w, r, "the Ingress lets nobody in: "+err.Error(), http.StatusServiceUnavailable)
 			return false

@@ -1,4 +1,4 @@
-package ingress
+package dataplane
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/route"
 )
 
@@ -23,6 +24,8 @@ type call struct {
 	*route.Rule
 
 	backend  *route.Backend
+	targets  targets // as they were when the rule was found
+	udp      bool
 	port     int // as the client knows it
 	end      context.CancelCauseFunc
 	silence  *silence    // of the pod; nil: it has no limit
@@ -32,6 +35,25 @@ type call struct {
 }
 
 type callKey struct{}
+
+func (c *call) nameBackend(b *route.Backend) feed.BackendKey {
+	key := feed.BackendKey{Service: b.Service, Port: b.Port, Network: "tcp"}
+	if c.udp {
+		key.Network = "udp"
+	}
+	return key
+}
+
+// countLoad counts the call for its Service until end is called.
+func (c *call) countLoad() (end func()) {
+	t := c.targets[c.nameBackend(c.backend)]
+	if t == nil {
+		return func() {}
+	}
+	t.load.requests.Add(1)
+	t.load.active.Add(1)
+	return func() { t.load.active.Add(-1) }
+}
 
 // begin returns the request with its call. end must be called when it is answered.
 func (c *call) begin(r *http.Request) (with *http.Request, end func()) {
@@ -72,26 +94,12 @@ type deadMachines struct {
 	calls map[*call]member.Name // by the machine of their pod
 }
 
-// followMembers ends calls as machines die, until ctx ends.
-func (d *deadMachines) followMembers(ctx context.Context, view member.View) {
-	for {
-		changed := view.Changed()
-		dead := map[member.Name]bool{}
-		for _, p := range view.Peers() {
-			if p.State == member.Dead {
-				dead[p.Name] = true
-			}
-		}
-		d.setDead(dead)
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-		}
+// setDead says which machines are dead now, and ends the calls to them.
+func (d *deadMachines) setDead(names []member.Name) {
+	dead := map[member.Name]bool{}
+	for _, name := range names {
+		dead[name] = true
 	}
-}
-
-func (d *deadMachines) setDead(dead map[member.Name]bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.dead = dead

@@ -1,4 +1,4 @@
-package ingress
+package dataplane
 
 import (
 	"context"
@@ -8,17 +8,17 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/route"
 )
 
 const (
-	shutdownGrace = 5 * time.Second
 	// headerTimeout bounds a TLS handshake and, again, a request's header.
 	headerTimeout = 10 * time.Second
 	// maxHeader bounds the bytes of a request's header, as nginx does, and maxStreams the requests of a connection.
@@ -29,30 +29,40 @@ const (
 
 // socket is a port of the machine on which the server listens.
 type socket struct {
-	number int
 	// port is what clients take it for. It may be replaced by one with the same protocol.
-	port atomic.Pointer[route.Port]
-	// close refuses new clients at once. Requests that have begun have a moment to finish.
+	port atomic.Pointer[servedPort]
+	// close takes no more clients. Requests that have begun have a moment to finish.
 	close func()
 }
 
-// openSocket listens on a port of the machine. Its goroutines are in s.running, and outlive ctx until
-// it is closed.
-func (s *Server) openSocket(ctx context.Context, number int, port *route.Port) (*socket, error) {
-	sock := &socket{number: number}
+// servedPort is a port with the backends of its rules.
+type servedPort struct {
+	*route.Port
+
+	targets targets
+}
+
+// openSocket serves a port on sockets of the daemon's, whose files it closes. Its goroutines are in
+// s.running.
+func (s *server) openSocket(ctx context.Context, files []*os.File, port *servedPort) (*socket, error) {
+	sock := &socket{}
 	sock.port.Store(port)
 	open := s.openStreams
 	if port.Protocol() == route.UDP {
 		open = s.openDatagrams
 	}
-	if err := open(context.WithoutCancel(ctx), sock); err != nil {
-		return nil, fmt.Errorf("listen for %s: %w", port.Protocol(), err)
+	err := open(ctx, files, sock)
+	for _, f := range files {
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("serve port %d: %w", port.Number, err)
 	}
 	return sock, nil
 }
 
-func (s *Server) openStreams(ctx context.Context, sock *socket) error {
-	l, err := s.cfg.Listen(ctx, sock.number)
+func (s *server) openStreams(ctx context.Context, files []*os.File, sock *socket) error {
+	l, err := net.FileListener(files[0])
 	if err != nil {
 		return err
 	}
@@ -78,7 +88,10 @@ func (s *Server) openStreams(ctx context.Context, sock *socket) error {
 		config := &tls.Config{GetConfigForClient: s.chooseTLS} // it has the keys of session tickets
 		serve = func(conn net.Conn) { s.serveTLS(ctx, &greeting{Conn: conn, port: sock.port.Load()}, config, requests) }
 	case protocol == route.TCP:
-		serve = func(conn net.Conn) { s.relayStream(ctx, conn, sock.port.Load().Listeners[0], "") }
+		serve = func(conn net.Conn) {
+			port := sock.port.Load()
+			s.relayStream(ctx, conn, stream{port.Listeners[0], port.targets, ""})
+		}
 	}
 	s.running.Go(func() { _ = srv.Serve(requests) }) // it ends when that is closed
 	relayed := make(chan struct{})                   // closed once the connections have ended that srv does not have
@@ -98,7 +111,7 @@ func (s *Server) openStreams(ctx context.Context, sock *socket) error {
 		_ = l.Close() // nothing is lost
 		s.running.Go(func() {
 			defer cancel()
-			grace, end := context.WithTimeout(ctx, shutdownGrace)
+			grace, end := context.WithTimeout(ctx, feed.ShutdownGrace)
 			defer end()
 			if srv.Shutdown(grace) != nil {
 				_ = srv.Close() // connections that are still busy
@@ -117,7 +130,7 @@ func (s *Server) openStreams(ctx context.Context, sock *socket) error {
 type connKey struct{}
 
 // serveRequest counts a request of HTTP/2 like a connection, and has it answered.
-func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, port *route.Port) {
+func (s *server) serveRequest(w http.ResponseWriter, r *http.Request, port *servedPort) {
 	conn, ok := r.Context().Value(connKey{}).(net.Conn)
 	if !ok || r.ProtoMajor == 1 {
 		s.handler.serveRequest(w, r, port)
@@ -134,7 +147,7 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, port *rout
 	}
 }
 
-func (s *Server) openDatagrams(ctx context.Context, sock *socket) error {
+func (s *server) openDatagrams(ctx context.Context, files []*os.File, sock *socket) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var conns []net.PacketConn
 	sock.close = func() {
@@ -143,14 +156,14 @@ func (s *Server) openDatagrams(ctx context.Context, sock *socket) error {
 			_ = c.Close() // nothing is lost
 		}
 	}
-	for _, a := range s.cfg.Addresses { // one each: an answer must come from the address that was asked
-		conn, err := s.cfg.ListenPacket(ctx, netip.AddrPortFrom(a, uint16(sock.number)))
+	for _, f := range files {
+		conn, err := net.FilePacketConn(f)
 		if err != nil {
 			sock.close()
 			return err
 		}
 		conns = append(conns, conn)
-		s.running.Go(func() { s.serveDatagrams(ctx, conn.(*net.UDPConn), sock) })
+		s.running.Go(func() { s.serveDatagrams(ctx, conn.(*net.UDPConn), sock) }) // the daemon opens no other kind
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
-package ingress
+package dataplane
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"skein.dev/skein/ingress/route"
@@ -25,16 +27,19 @@ const (
 
 // way leads to pods, or out of the cluster. The connections of one serve no other.
 type way struct {
-	dialer *net.Dialer
-	plain  *http.Transport // HTTP/1.1, and HTTP/2 where the pod offers it by TLS
-	http2  *http.Transport // HTTP/2 without TLS, for gRPC
+	check dialCheck       // may be nil
+	plain *http.Transport // HTTP/1.1, and HTTP/2 where the pod offers it by TLS
+	http2 *http.Transport // HTTP/2 without TLS, for gRPC
 
 	mu       sync.Mutex                 // guards the field below
 	verified map[string]*http.Transport // by the key of a route.BackendTLS
 }
 
-func newWay(dialer *net.Dialer) *way {
-	w := &way{dialer: dialer, verified: map[string]*http.Transport{}}
+// dialCheck is asked about the address that is connected to, whatever DNS has said before.
+type dialCheck func(ctx context.Context, network, address string, _ syscall.RawConn) error
+
+func newWay(check dialCheck) *way {
+	w := &way{check: check, verified: map[string]*http.Transport{}}
 	// Pods have certificates of their own making; the way to them is the pod network.
 	trusting := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12} //nolint:gosec // as ingress-nginx has it by default
 	w.plain, w.http2 = w.newTransport(trusting), w.newTransport(trusting.Clone())
@@ -44,9 +49,14 @@ func newWay(dialer *net.Dialer) *way {
 	return w
 }
 
+func (w *way) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	d := net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second, ControlContext: w.check}
+	return d.DialContext(ctx, network, address)
+}
+
 func (w *way) newTransport(c *tls.Config) *http.Transport {
 	return &http.Transport{
-		DialContext: w.dialer.DialContext, TLSClientConfig: c,
+		DialContext: w.dial, TLSClientConfig: c,
 		IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: idlePerPod, TLSHandshakeTimeout: dialTimeout,
 		DisableCompression: true, ForceAttemptHTTP2: true,
 	}

@@ -1,4 +1,4 @@
-package ingress
+package dataplane
 
 import (
 	"bytes"
@@ -36,6 +36,7 @@ type mirrored struct {
 
 	request *http.Request
 	rule    *route.Rule
+	targets targets
 	to      []*route.Backend
 	body    bytes.Buffer
 	settle  func(send bool) // only its first call counts
@@ -58,7 +59,7 @@ func (m *mirrors) copyRequest(r *http.Request, c *call) io.ReadCloser {
 	default:
 		return r.Body
 	}
-	dup := &mirrored{ReadCloser: r.Body, request: r.Clone(r.Context()), rule: c.Rule, to: to}
+	dup := &mirrored{ReadCloser: r.Body, request: r.Clone(r.Context()), rule: c.Rule, targets: c.targets, to: to}
 	var once sync.Once
 	dup.settle = func(send bool) {
 		once.Do(func() {
@@ -114,7 +115,9 @@ func (d *mirrored) send(ctx context.Context, to http.RoundTripper, backend *rout
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer time.AfterFunc(mirrorTimeout, func() { end(errDeadline) }).Stop()
-	r := d.request.WithContext(context.WithValue(ctx, callKey{}, &call{Rule: d.rule, backend: backend, end: end}))
+	c := &call{Rule: d.rule, backend: backend, targets: d.targets, end: end}
+	defer c.countLoad()()
+	r := d.request.WithContext(context.WithValue(ctx, callKey{}, c))
 	if r.Body != nil {
 		r.Body = io.NopCloser(bytes.NewReader(d.body.Bytes()))
 	}

@@ -1,4 +1,4 @@
-package ingress
+package dataplane
 
 import (
 	"crypto/sha256"
@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/route"
 )
 
@@ -17,7 +18,7 @@ func namePod(at string) string {
 }
 
 // findPod returns which of the endpoints the client's cookie names; -1: none of them.
-func findPod(r *http.Request, c route.Cookie, all []endpoint) int {
+func findPod(r *http.Request, c route.Cookie, all []feed.Endpoint) int {
 	if c.Name == "" {
 		return -1
 	}
@@ -25,7 +26,7 @@ func findPod(r *http.Request, c route.Cookie, all []endpoint) int {
 	if err != nil {
 		return -1
 	}
-	return slices.IndexFunc(all, func(at endpoint) bool { return namePod(at.address) == has.Value })
+	return slices.IndexFunc(all, func(at feed.Endpoint) bool { return namePod(at.Address) == has.Value })
 }
 
 // newCookie returns the cookie by which the client's next requests go to the same pod.

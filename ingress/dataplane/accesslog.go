@@ -1,9 +1,9 @@
-package ingress
+package dataplane
 
 import (
+	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"io"
 	"log/slog"
 	"net/http"
@@ -78,20 +78,28 @@ func (q *lineQueue) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// writeLines writes to the log until ctx ends, and warns now and then while lines are lost.
+// writeLines writes to the daemon until ctx ends, and warns now and then while lines are lost.
 func (q *lineQueue) writeLines(ctx context.Context, to io.Writer, log *slog.Logger) {
-	var warned notes
+	var warned time.Time
+	batch := bufio.NewWriterSize(to, 64<<10) // under load the daemon wakes for many lines at once
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case line := <-q.lines:
-			_, err := to.Write(line)
-			if (q.dropped.Swap(false) || err != nil) && warned.isDue("", time.Now()) {
-				log.WarnContext(ctx, "lines of the access log are lost", "err", cmp.Or(err, errSlowDisk))
+			_, err := batch.Write(line)
+			if len(q.lines) == 0 {
+				err = batch.Flush()
+			}
+			if err != nil { // the daemon has gone
+				return
+			}
+			if q.dropped.Swap(false) && time.Since(warned) > warnAgainAfter {
+				warned = time.Now()
+				log.WarnContext(ctx, "lines of the access log are lost: its disk is too slow")
 			}
 		}
 	}
 }
 
-var errSlowDisk = errors.New("its disk is too slow")
+const warnAgainAfter = 10 * time.Minute

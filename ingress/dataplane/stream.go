@@ -1,4 +1,4 @@
-package ingress
+package dataplane
 
 import (
 	"context"
@@ -12,21 +12,29 @@ import (
 
 	"skein.dev/skein/api/datagram"
 	"skein.dev/skein/api/duplex"
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/route"
 )
 
 var errNoRoute = errors.New("no route is attached to the listener")
 
-// relayStream joins a client with a pod of the listener's route for a host, until both have ended or ctx
+// stream says where a connection, or a client of UDP, wants to go.
+type stream struct {
+	listener *route.Listener
+	targets  targets
+	host     string // empty: it names none
+}
+
+// relayStream joins a client with a pod, until both have ended or ctx
 // does, and closes the connection.
-func (s *Server) relayStream(ctx context.Context, client net.Conn, l *route.Listener, host string) {
+func (s *server) relayStream(ctx context.Context, client net.Conn, to stream) {
 	defer client.Close()
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer s.cfg.Admit(&relayed{client, end})()
-	pod, err := s.backends.dialPod(ctx, end, l, host)
+	pod, err := s.backends.dialPod(ctx, end, to)
 	if err != nil {
-		s.log.DebugContext(ctx, "connection failed", "client", client.RemoteAddr(), "host", host, "err", err)
+		s.log.DebugContext(ctx, "connection failed", "client", client.RemoteAddr(), "host", to.host, "err", err)
 		return
 	}
 	context.AfterFunc(ctx, func() { _, _ = client.Close(), pod.Close() })
@@ -44,23 +52,21 @@ type relayed struct {
 // Close implements net.Conn.
 func (r *relayed) Close() error { r.end(net.ErrClosed); return nil }
 
-// dialPod dials a pod of the listener's route for a host. end is called when its machine dies.
-func (b *backends) dialPod(ctx context.Context, end context.CancelCauseFunc, l *route.Listener, host string) (net.Conn, error) {
-	rule := l.Table.FindStream(host)
+// dialPod dials a pod of the listener's route. end ends ctx, and is called when the pod's machine dies.
+func (b *backends) dialPod(ctx context.Context, end context.CancelCauseFunc, s stream) (net.Conn, error) {
+	l := s.listener
+	rule := l.Table.FindStream(s.host)
 	if rule == nil || l.Closed {
 		return nil, errNoRoute
 	}
-	c := &call{Rule: rule, backend: rule.ChooseBackend(nil, rand.IntN), end: end}
-	network := "tcp"
-	if l.Protocol == route.UDP {
-		network = "udp"
-	}
+	c := &call{Rule: rule, backend: rule.ChooseBackend(nil, rand.IntN), targets: s.targets, udp: l.Protocol == route.UDP, end: end}
+	context.AfterFunc(ctx, c.countLoad())
 	var conn net.Conn
-	err := b.tryEndpoints(ctx, c, network, nil, func(to *way, at endpoint) (err error) {
-		if conn, err = to.dialer.DialContext(ctx, network, at.address); err != nil {
+	err := b.tryEndpoints(ctx, c, nil, func(to *way, at feed.Endpoint) (err error) {
+		if conn, err = to.dial(ctx, l.Protocol.Network(), at.Address); err != nil {
 			return err // the caller looks at it
 		}
-		b.machines.noteCall(ctx, c, at.machine)
+		b.machines.noteCall(ctx, c, at.Machine)
 		return nil
 	})
 	if err != nil || l.Protocol != route.TLS || c.backend.TLS == nil {
@@ -80,13 +86,14 @@ func (b *backends) dialPod(ctx context.Context, end context.CancelCauseFunc, l *
 const flowTimeout = 30 * time.Second
 
 // serveDatagrams passes on what clients send to conn, until that is closed.
-func (s *Server) serveDatagrams(ctx context.Context, conn *net.UDPConn, sock *socket) {
+func (s *server) serveDatagrams(ctx context.Context, conn *net.UDPConn, sock *socket) {
 	relay := datagram.Relay{
 		Front: conn, Timeout: flowTimeout, RepliesOnly: true,
 		Admit: func(flow net.Conn, _ netip.Addr) func() { return s.cfg.AdmitFlow(flow) },
 		Dial: func(netip.AddrPort) (net.Conn, func(), error) {
 			ctx, end := context.WithCancelCause(ctx)
-			pod, err := s.backends.dialPod(ctx, end, sock.port.Load().Listeners[0], "")
+			port := sock.port.Load()
+			pod, err := s.backends.dialPod(ctx, end, stream{port.Listeners[0], port.targets, ""})
 			if err != nil {
 				end(err)
 				return nil, nil, err

@@ -1,4 +1,4 @@
-package ingress
+package dataplane
 
 import (
 	"context"
@@ -20,7 +20,7 @@ var (
 type greeting struct {
 	net.Conn
 
-	port     *route.Port
+	port     *servedPort
 	listener *route.Listener // nil: not known yet
 	host     string          // as the client names it
 	kept     []byte
@@ -54,7 +54,7 @@ func (g *greeting) Write(p []byte) (int, error) {
 func (g *greeting) CloseWrite() error { return duplex.CloseWrite(g.Conn) }
 
 // serveTLS gives a connection to the listener whose host the client names.
-func (s *Server) serveTLS(ctx context.Context, g *greeting, config *tls.Config, requests *handOver) {
+func (s *server) serveTLS(ctx context.Context, g *greeting, config *tls.Config, requests *handOver) {
 	conn := tls.Server(g, config)
 	limited, cancel := context.WithTimeout(ctx, headerTimeout)
 	err := conn.HandshakeContext(limited)
@@ -62,19 +62,19 @@ func (s *Server) serveTLS(ctx context.Context, g *greeting, config *tls.Config, 
 	switch {
 	case errors.Is(err, errPassthrough):
 		g.mute, g.replays = false, true
-		s.relayStream(ctx, g, g.listener, g.host)
+		s.relayStream(ctx, g, stream{g.listener, g.port.targets, g.host})
 	case err != nil:
 		s.log.DebugContext(ctx, "handshake failed", "client", g.RemoteAddr(), "host", g.host, "err", err)
 		_ = g.Close() // nothing is lost
 	case g.listener.Protocol == route.TLS:
-		s.relayStream(ctx, conn, g.listener, g.host)
+		s.relayStream(ctx, conn, stream{g.listener, g.port.targets, g.host})
 	default:
 		requests.giveConn(conn)
 	}
 }
 
 // chooseTLS finds the listener of a [greeting], and returns how the handshake goes on.
-func (s *Server) chooseTLS(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+func (s *server) chooseTLS(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	g := hello.Conn.(*greeting) // serveTLS has no other
 	g.host = hello.ServerName
 	l := g.port.FindListener(g.host)

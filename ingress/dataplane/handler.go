@@ -1,4 +1,4 @@
-package ingress
+package dataplane
 
 import (
 	"cmp"
@@ -23,21 +23,15 @@ import (
 // handler answers the requests of clients from outside.
 type handler struct {
 	proxy     *httputil.ReverseProxy
-	services  serviceSource
 	door      doorkeeper
 	certs     *certificates
-	metrics   *Metrics
+	metrics   *requestCounts
 	accessLog *slog.Logger // nil: there is none
-	lines     *lineQueue   // of accessLog
 	log       *slog.Logger
 }
 
-func newHandler(to *backends, certs *certificates, c Config) *handler {
-	h := &handler{services: to.services, door: doorkeeper{secrets: certs.secrets, comparing: make(chan struct{}, 1)}, certs: certs, metrics: c.Metrics, log: c.Kit.Log}
-	if c.AccessLog != nil {
-		h.lines = &lineQueue{lines: make(chan []byte, maxLines)}
-		h.accessLog = slog.New(slog.NewJSONHandler(h.lines, nil))
-	}
+func newHandler(to *backends, certs *certificates, m *requestCounts, log *slog.Logger) *handler {
+	h := &handler{door: doorkeeper{secrets: certs.secrets, comparing: make(chan struct{}, 1)}, certs: certs, metrics: m, log: log}
 	h.proxy = &httputil.ReverseProxy{
 		Transport: to, Rewrite: rewriteRequest, ModifyResponse: rewriteAnswer, ErrorHandler: h.answerError, BufferPool: &buffers{},
 		ErrorLog: slog.NewLogLogger(h.log.Handler(), slog.LevelDebug),
@@ -62,15 +56,15 @@ func (b *buffers) Get() []byte {
 func (b *buffers) Put(one []byte) { b.pool.Put((*buffer)(one)) }
 
 // serveRequest answers a request that has come to a port.
-func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *route.Port) {
-	c, began := &call{port: port.Number}, time.Now()
+func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *servedPort) {
+	c, began := &call{port: port.Number, targets: port.targets}, time.Now()
 	if h.accessLog != nil {
 		rec := &recorder{ResponseWriter: w}
 		w = rec
 		defer h.logRequest(rec, r, c, began)
 	}
 	host := nameHost(r.Host)
-	table := findTable(w, r, port, host)
+	table := findTable(w, r, port.Port, host)
 	if table == nil {
 		return
 	}
@@ -84,7 +78,7 @@ func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *rou
 		http.Redirect(w, r, to.String(), http.StatusPermanentRedirect)
 		return
 	}
-	c.backend = h.chooseBackend(r, c.Rule)
+	c.backend = c.chooseBackend(r)
 	if cors := &c.backend.Filters.CORS; cors.IsPreflight(r) {
 		cors.SetHeaders(w.Header(), r.Header)
 		w.WriteHeader(http.StatusNoContent)
@@ -101,6 +95,7 @@ func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *rou
 		r.Body = http.MaxBytesReader(w, r.Body, limit)
 	}
 	dropForeignUpgrades(r.Header)
+	defer c.countLoad()()
 	r, end := c.begin(r)
 	defer func() { end(); h.metrics.countRequest(c, time.Since(began)) }()
 	h.proxy.ServeHTTP(w, r)
@@ -124,17 +119,17 @@ func findTable(w http.ResponseWriter, r *http.Request, port *route.Port, host st
 	return nil
 }
 
-// chooseBackend returns the backend of a rule that gets the request: where chance would decide, the one
+// chooseBackend returns the backend of the rule that gets the request: where chance would decide, the one
 // with the pod that the client's cookie names.
-func (h *handler) chooseBackend(r *http.Request, rule *route.Rule) *route.Backend {
-	drawn := false
+func (c *call) chooseBackend(r *http.Request) *route.Backend {
+	rule, drawn := c.Rule, false
 	chosen := rule.ChooseBackend(r, func(n int) int { drawn = true; return rand.IntN(n) })
 	if !drawn || rule.Options.Cookie.Name == "" {
 		return chosen
 	}
 	for i := range rule.Backends {
 		b := &rule.Backends[i]
-		if all, _, _ := h.services.findEndpoints(b, "tcp"); b.Weight > 0 && findPod(r, rule.Options.Cookie, all) >= 0 { // without any: not this one
+		if b.Weight > 0 && findPod(r, rule.Options.Cookie, c.targets.findEndpoints(c.nameBackend(b)).All) >= 0 {
 			return b
 		}
 	}

@@ -1,0 +1,120 @@
+package dataplane
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"slices"
+	"strconv"
+	"strings"
+
+	"skein.dev/skein/ingress/feed"
+)
+
+// errNoEndpoint says that no pod of the service takes requests now.
+var errNoEndpoint = errors.New("no pod of the service is ready")
+
+// backends asks the pods of services. A pod that takes no connection, or whose machine is dead, is
+// passed over for the next one: what is sent to it has not begun.
+type backends struct {
+	machines deadMachines
+	mirrors  *mirrors
+	pods     *way
+	outside  *way // for Services of type ExternalName
+	daemon   *daemon
+}
+
+func newBackends(d *daemon) *backends {
+	return &backends{mirrors: newMirrors(), pods: newWay(nil), outside: newWay(d.checkOutside), daemon: d}
+}
+
+// RoundTrip implements http.RoundTripper for requests whose context has their call. The proxy
+// closes the request's body: the client may go on to send it long after the pod has begun to answer.
+func (b *backends) RoundTrip(r *http.Request) (resp *http.Response, err error) {
+	ctx := r.Context()
+	c := findCall(ctx)
+	if c == nil {
+		return nil, errors.New("request without a rule")
+	}
+	body, cookie := b.mirrors.copyRequest(r, c), c.Options.Cookie
+	prefer := func(all []feed.Endpoint) int { return findPod(r, cookie, all) }
+	err = b.tryEndpoints(ctx, c, prefer, func(to *way, at feed.Endpoint) (err error) {
+		// Before there is a connection another pod may still be asked.
+		trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { b.machines.noteCall(ctx, c, at.Machine) }}
+		try := r.WithContext(httptrace.WithClientTrace(ctx, trace))
+		if body != nil {
+			try.Body = io.NopCloser(body) // a transport closes it when it fails
+		}
+		transport, scheme := to.chooseTransport(chooseProtocol(c.Options.Protocol, at.Protocol), c.backend.TLS)
+		try.URL = new(*r.URL)
+		try.URL.Scheme, try.URL.Host, c.pod = scheme, at.Address, at.Address
+		if resp, err = transport.RoundTrip(try); err == nil && cookie.Name != "" && findPod(r, cookie, []feed.Endpoint{at}) < 0 { //nolint:bodyclose // the proxy does
+			resp.Header.Add("Set-Cookie", newCookie(r, cookie, at.Address).String())
+		}
+		return err // the proxy looks at it
+	})
+	return resp, err
+}
+
+// chooseProtocol returns how a pod is asked, by what its rule and the port of its Service say.
+func chooseProtocol(rule, port string) string {
+	if rule == "GRPC" && port == "HTTPS" {
+		return "GRPCS"
+	}
+	return cmp.Or(rule, port)
+}
+
+// tryEndpoints calls try with the endpoints of a call's backend, in random order, until it does not
+// fail to dial. prefer, if set, may name the one to begin with.
+func (b *backends) tryEndpoints(ctx context.Context, c *call, prefer func([]feed.Endpoint) int, try func(*way, feed.Endpoint) error) error {
+	key := c.nameBackend(c.backend)
+	found, to := c.targets.findEndpoints(key), b.pods
+	if found.Outside {
+		to = b.outside
+	}
+	all, err := slices.Clone(found.All), errNoEndpoint
+	if found.Alias && c.backend.TLS != nil && c.backend.TLS.Lent {
+		all, err = nil, feed.ErrLent
+	} else if found.Refused != "" {
+		err = found.Refused
+	}
+	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	if prefer != nil {
+		if n := prefer(all); n > 0 {
+			all[0], all[n] = all[n], all[0]
+		}
+	}
+	for _, at := range all {
+		if b.machines.isDead(at.Machine) {
+			continue
+		}
+		if err = try(to, at); err == nil {
+			return nil
+		}
+		var dial *net.OpError
+		if ctx.Err() != nil || !errors.As(err, &dial) || dial.Op != "dial" {
+			return err
+		}
+		if dial.Timeout() && !found.Outside {
+			b.daemon.tell(feed.Trouble{Owner: c.Owner, Backend: key, Pod: at.Address})
+		}
+	}
+	if refused, ok := errors.AsType[feed.Refusal](err); ok {
+		b.daemon.tell(feed.Trouble{Owner: c.Owner, Backend: key, Refused: refused})
+	}
+	return fmt.Errorf("%s port %s: %w", c.backend.Service, cmp.Or(c.backend.Port.Name, strconv.Itoa(int(c.backend.Port.Number))), err)
+}
+
+// dropForeignUpgrades removes wishes for another protocol than WebSocket. The proxy would pass
+// any on, and what follows then is past all rules.
+func dropForeignUpgrades(h http.Header) {
+	if u := h.Get("Upgrade"); u != "" && !strings.EqualFold(u, "websocket") {
+		h.Del("Upgrade")
+	}
+}

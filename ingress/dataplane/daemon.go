@@ -1,0 +1,89 @@
+package dataplane
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"syscall"
+	"time"
+
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
+
+	"skein.dev/skein/ingress/feed"
+)
+
+// How long the daemon is not asked, or told, the same again: requests are not to make it work.
+const (
+	askAgainAfter  = time.Second
+	tellAgainAfter = 10 * time.Second
+)
+
+// daemon asks the daemon what only that knows, one question at a time.
+type daemon struct {
+	waiting chan question
+	recent  *utilcache.Expiring // answers by netip.Addr, and true by feed.Trouble
+}
+
+type question struct {
+	feed.Question
+
+	answer chan bool // has room for it
+}
+
+func newDaemon() *daemon {
+	return &daemon{waiting: make(chan question, 64), recent: utilcache.NewExpiring()}
+}
+
+// askQuestions passes on questions until ctx ends. Without an answer every address is inside.
+func (d *daemon) askQuestions(ctx context.Context, to *feed.Channel) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case q := <-d.waiting:
+			var inside bool
+			q.answer <- to.Call(0, q.Question, &inside) != nil || inside
+		}
+	}
+}
+
+// tell has the daemon tell the owner of a rule, by an event. It never waits.
+func (d *daemon) tell(t feed.Trouble) {
+	if _, told := d.recent.Get(t); told {
+		return
+	}
+	select {
+	case d.waiting <- question{feed.Question{Trouble: &t}, make(chan bool, 1)}:
+		d.recent.Set(t, true, tellAgainAfter)
+	default:
+	}
+}
+
+// checkOutside is the dialCheck for Services of type ExternalName.
+func (d *daemon) checkOutside(ctx context.Context, _, address string, _ syscall.RawConn) error {
+	at, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return fmt.Errorf("read address: %w", err)
+	}
+	a := at.Addr().Unmap().WithZone("")
+	if !a.IsGlobalUnicast() {
+		return feed.ErrInside
+	}
+	inside, known := d.recent.Get(a)
+	q := question{feed.Question{Address: a}, make(chan bool, 1)}
+	for ask := d.waiting; !known; {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case ask <- q:
+			ask = nil
+		case inside = <-q.answer:
+			d.recent.Set(a, inside, askAgainAfter)
+			known = true
+		}
+	}
+	if inside.(bool) { // addresses have nothing else
+		return feed.ErrInside
+	}
+	return nil
+}

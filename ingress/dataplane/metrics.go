@@ -1,0 +1,98 @@
+package dataplane
+
+import (
+	"cmp"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
+	"k8s.io/apimachinery/pkg/types"
+
+	"skein.dev/skein/ingress/route"
+)
+
+// requestCounts counts the requests that went to pods: those of Ingresses under the names that
+// ingress-nginx has for it.
+type requestCounts struct {
+	ingresses, routes requestMetrics
+}
+
+type requestMetrics struct {
+	requests *prometheus.CounterVec
+	duration *prometheus.HistogramVec
+}
+
+// statusClientGone stands for the status of an answer that no client waited for, as nginx has it.
+const statusClientGone = 499
+
+func newRequestCounts() *requestCounts {
+	build := func(count, duration, of string, labels ...string) requestMetrics {
+		return requestMetrics{
+			requests: prometheus.NewCounterVec(prometheus.CounterOpts{
+				Name: count, Help: "Requests that " + of + " led to pods, by the class of the answer's status, such as 2xx.",
+			}, append(labels, "status")),
+			duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+				Name: duration, Help: "Time from a request's headers to the end of the answer.", Buckets: prometheus.DefBuckets,
+			}, labels),
+		}
+	}
+	return &requestCounts{
+		ingresses: build("nginx_ingress_controller_requests", "nginx_ingress_controller_request_duration_seconds", "Ingresses", "namespace", "ingress", "service"),
+		routes:    build("skein_gateway_requests_total", "skein_gateway_request_duration_seconds", "routes", "namespace", "route", "service", "kind"),
+	}
+}
+
+// countRequest counts a request that has ended.
+func (m *requestCounts) countRequest(c *call, took time.Duration) {
+	of, labels := m.routes, []string{c.Owner.Namespace, c.Owner.Name, c.backend.Service.Name, c.Owner.Kind}
+	if c.Owner.Kind == route.KindIngress {
+		of, labels = m.ingresses, labels[:3]
+	}
+	of.duration.WithLabelValues(labels...).Observe(took.Seconds())
+	of.requests.WithLabelValues(append(labels, strconv.Itoa(cmp.Or(c.status, statusClientGone)/100)+"xx")...).Inc()
+}
+
+// forgetOwner removes what was counted for an Ingress or a route.
+func (m *requestCounts) forgetOwner(o route.Owner) {
+	of, labels := m.routes, prometheus.Labels{"namespace": o.Namespace, "route": o.Name, "kind": o.Kind}
+	if o.Kind == route.KindIngress {
+		of, labels = m.ingresses, prometheus.Labels{"namespace": o.Namespace, "ingress": o.Name}
+	}
+	of.requests.DeletePartialMatch(labels)
+	of.duration.DeletePartialMatch(labels)
+}
+
+// load is what one Service is asked. A connection that is passed on, and a client of UDP, count as a request.
+type load struct{ requests, active atomic.Int64 }
+
+// loads has those of all Services to which rules lead. It implements prometheus.Collector.
+type loads map[types.NamespacedName]*load
+
+// Describe implements prometheus.Collector. It is free to describe nothing.
+func (loads) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (all loads) Collect(ch chan<- prometheus.Metric) {
+	labels := []string{"namespace", "service"}
+	requests := prometheus.NewDesc("skein_ingress_backend_requests_total", "Requests and connections that Ingresses and routes have led to a Service, whether it has pods or not.", labels, nil)
+	active := prometheus.NewDesc("skein_ingress_backend_active_requests", "Requests and connections that Ingresses and routes have led to a Service, and that have not ended.", labels, nil)
+	for service, l := range all {
+		ch <- prometheus.MustNewConstMetric(requests, prometheus.CounterValue, float64(l.requests.Load()), service.Namespace, service.Name)
+		ch <- prometheus.MustNewConstMetric(active, prometheus.GaugeValue, float64(l.active.Load()), service.Namespace, service.Name)
+	}
+}
+
+// gatherMetrics returns all metrics as a feed.Receipt has them.
+func (s *server) gatherMetrics() (out [][]byte) {
+	m, registry := s.handler.metrics, prometheus.NewRegistry()
+	registry.MustRegister(m.ingresses.requests, m.ingresses.duration, m.routes.requests, m.routes.duration, s.loads)
+	all, _ := registry.Gather() // none of them fails
+	for _, family := range all {
+		if text, err := proto.Marshal(family); err == nil {
+			out = append(out, text)
+		}
+	}
+	return out
+}
