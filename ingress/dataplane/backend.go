@@ -47,6 +47,9 @@ func (b *backends) RoundTrip(r *http.Request) (resp *http.Response, err error) {
 	err = b.tryEndpoints(ctx, c, prefer, func(to *way, at feed.Endpoint) (err error) {
 		// Before there is a connection another pod may still be asked.
 		trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { b.machines.noteCall(ctx, c, at.Machine) }}
+		if s := c.silence; s != nil {
+			trace.WroteRequest = func(httptrace.WroteRequestInfo) { s.waitForAnswer(s.read) }
+		}
 		try := r.WithContext(httptrace.WithClientTrace(ctx, trace))
 		if body != nil {
 			try.Body = io.NopCloser(body) // a transport closes it when it fails

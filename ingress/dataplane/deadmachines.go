@@ -63,8 +63,8 @@ func (c *call) begin(r *http.Request) (with *http.Request, end func()) {
 	if limit := c.Options.Deadline; limit > 0 {
 		c.deadline = time.AfterFunc(limit, func() { cancel(errDeadline) })
 	}
-	if limit := c.Options.Timeout; limit > 0 && r.Header.Get("Upgrade") == "" {
-		c.silence = limitSilence(r, limit, func() { cancel(errSilent) })
+	if o := &c.Options; o.Timeout+o.SendTimeout > 0 && r.Header.Get("Upgrade") == "" {
+		c.silence = limitSilence(r, o, func() { cancel(errSilent) })
 	}
 	return r, func() {
 		if c.silence != nil {

@@ -1,37 +1,66 @@
 package dataplane
 
 import (
+	"cmp"
 	"errors"
 	"io"
+	"math"
 	"net/http"
-	"sync/atomic"
+	"sync"
 	"time"
+
+	"skein.dev/skein/ingress/route"
 )
 
 // errSilent is why a request ends whose backend has said nothing for too long.
 var errSilent = errors.New("the pod has said nothing for too long")
 
-// silence ends a request when its backend says nothing for so long. Time in which the client is
-// waited for does not count, nor how long all takes: downloads and streams may last.
+// silence ends a request when its backend takes nothing, or says nothing, for so long. Time in which the
+// client is waited for does not count, nor how long all takes: downloads and streams may last.
 type silence struct {
-	limit    time.Duration
-	timer    *time.Timer
-	answered atomic.Bool
+	send, read time.Duration // 0: any time
+	timer      *time.Timer
+
+	mu       sync.Mutex // guards the field below
+	answered bool
 }
 
-// limitSilence begins to wait for the backend, and has end called when it says nothing for too long.
-func limitSilence(r *http.Request, limit time.Duration, end func()) *silence {
-	s := &silence{limit: limit, timer: time.AfterFunc(limit, end)}
+// limitSilence begins to wait for the backend, and has end called when that takes too long.
+func limitSilence(r *http.Request, o *route.Options, end func()) *silence {
+	s := &silence{send: cmp.Or(o.SendTimeout, o.Timeout), read: o.Timeout, timer: time.AfterFunc(math.MaxInt64, end)}
+	if s.read > 0 {
+		s.wait(o.ConnectTimeout + s.read)
+	}
 	if r.Body != nil {
 		r.Body = upload{r.Body, s}
 	}
 	return s
 }
 
+// wait begins anew with a limit; 0: with none.
+func (s *silence) wait(limit time.Duration) {
+	if limit > 0 {
+		s.timer.Reset(limit)
+	} else {
+		s.timer.Stop()
+	}
+}
+
+// waitForAnswer is like wait until the answer has begun: the timer is then that of its body.
+func (s *silence) waitForAnswer(limit time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.answered {
+		s.wait(limit)
+	}
+}
+
 // watchSilence goes on with the limit, if there is one, while the answer is read.
 func (c *call) watchSilence(resp *http.Response) {
 	if c.silence != nil {
-		c.silence.answered.Store(true)
+		c.silence.mu.Lock()
+		defer c.silence.mu.Unlock()
+		c.silence.answered = true
 		c.silence.timer.Stop()
 		resp.Body = download{resp.Body, c.silence}
 	}
@@ -44,14 +73,8 @@ type upload struct {
 }
 
 func (u upload) Read(p []byte) (int, error) {
-	if !u.answered.Load() {
-		u.timer.Stop()
-		defer func() {
-			if !u.answered.Load() {
-				u.timer.Reset(u.limit)
-			}
-		}()
-	}
+	u.waitForAnswer(0)
+	defer u.waitForAnswer(u.send)
 	return u.ReadCloser.Read(p) //nolint:wrapcheck // the proxy looks at it
 }
 
@@ -62,7 +85,7 @@ type download struct {
 }
 
 func (d download) Read(p []byte) (int, error) {
-	d.timer.Reset(d.limit)
+	d.wait(d.read)
 	defer d.timer.Stop()
 	return d.ReadCloser.Read(p) //nolint:wrapcheck // the proxy looks at it
 }

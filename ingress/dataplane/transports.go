@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -51,6 +52,9 @@ func newWay(check dialCheck) *way {
 
 func (w *way) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	d := net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second, ControlContext: w.check}
+	if c := findCall(ctx); c != nil {
+		d.Timeout = cmp.Or(c.Options.ConnectTimeout, dialTimeout)
+	}
 	return d.DialContext(ctx, network, address)
 }
 

@@ -22,6 +22,10 @@ type Options struct {
 	ForceHTTPS, PreferHTTPS bool
 	// Timeout is for how long the backend may say nothing while it is waited for; 0: any time.
 	Timeout time.Duration
+	// SendTimeout is for how long it may take nothing of the request; 0: as long as Timeout.
+	SendTimeout time.Duration
+	// ConnectTimeout is how long a pod may take to accept a connection; 0: the default.
+	ConnectTimeout time.Duration
 	// Deadline is how long a request may take, to the end of its answer; 0: any time.
 	Deadline time.Duration
 	// Unlogged keeps requests out of the access log.
@@ -59,7 +63,8 @@ const annotationPrefix = "nginx.ingress.kubernetes.io/"
 // come, so what asks for that, or sets the size of buffers, is too.
 func knownAnnotations() []string {
 	return []string{
-		"proxy-body-size", "ssl-redirect", "force-ssl-redirect", "proxy-read-timeout", "backend-protocol", "use-regex", "rewrite-target",
+		"proxy-body-size", "ssl-redirect", "force-ssl-redirect", "backend-protocol", "use-regex", "rewrite-target",
+		"proxy-connect-timeout", "proxy-send-timeout", "proxy-read-timeout",
 		"whitelist-source-range", "allowlist-source-range", "denylist-source-range", "auth-type", "auth-secret", "auth-secret-type", "auth-realm",
 		"affinity", "affinity-mode", "session-cookie-name", "session-cookie-path", "session-cookie-domain", "session-cookie-samesite",
 		"session-cookie-max-age", "session-cookie-expires", "session-cookie-secure", "session-cookie-change-on-failure",
@@ -144,8 +149,12 @@ func readOptions(i *networkingv1.Ingress) Options {
 		}
 		o.Cookie.MaxAge, _ = strconv.Atoi(cmp.Or(get("session-cookie-max-age"), get("session-cookie-expires"))) // without: 0
 	}
-	if seconds, err := strconv.Atoi(get("proxy-read-timeout")); err == nil {
-		o.Timeout = time.Duration(seconds) * time.Second
-	}
+	o.ConnectTimeout, o.SendTimeout, o.Timeout = readSeconds(get("proxy-connect-timeout")), readSeconds(get("proxy-send-timeout")), readSeconds(get("proxy-read-timeout"))
 	return o
+}
+
+// readSeconds returns 0 for what is no number of seconds.
+func readSeconds(text string) time.Duration {
+	seconds, _ := strconv.ParseUint(text, 10, 31) // the highest if it is too long a one
+	return time.Duration(seconds) * time.Second
 }
