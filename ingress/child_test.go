@@ -14,10 +14,13 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/ingress"
 	"skein.dev/skein/ingress/feed"
 )
@@ -160,4 +163,35 @@ func TestTheDataPlaneLearnsOfPodsPoliciesAndSecrets(t *testing.T) {
 			return nil
 		})
 	}
+}
+
+func TestAPeerConfirmsANewIngressOnceItServesIt(t *testing.T) {
+	t.Parallel()
+	site := newIngress("web", "", "/", "web")
+	site.UID, site.Generation = "site", 2
+	m := newMesh(t, onePeer, "", append(newPods("web", startPod(t)), site)...)
+	m.startPeer(t, "n1")
+	read := func() (*discoveryv1.EndpointSlice, error) {
+		return m.client.DiscoveryV1().EndpointSlices("kube-system").Get(t.Context(), "ingresses.n1", metav1.GetOptions{})
+	}
+	eventually(t, func() error {
+		slice, err := read()
+		if err != nil {
+			return err
+		}
+		return wantEqual("confirmed", slice.Annotations[ingressclass.ConfirmedAnnotation], "site/2")
+	})
+	m.mu.Lock()
+	machine := m.ports["n1:80"]
+	m.mu.Unlock()
+	if got := send(t, machine, "http://x/", ""); got != "x/ body" {
+		t.Errorf("the answer is %q", got)
+	}
+	if err := m.client.NetworkingV1().Ingresses("ns").Delete(t.Context(), "web", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, func() error {
+		_, err := read()
+		return wantEqual("the confirmation is gone", apierrors.IsNotFound(err), true)
+	})
 }

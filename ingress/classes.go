@@ -1,7 +1,6 @@
 package ingress
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/gateway"
@@ -36,7 +36,7 @@ func (s *Server) describeClass(class *networkingv1.IngressClass, all []*networki
 	var generations []string
 	var updates []gateway.Update
 	for _, i := range all {
-		generations = append(generations, fmt.Sprintf("%s/%d", i.UID, i.Generation))
+		generations = append(generations, ingressclass.NameGeneration(i))
 		if !equality.Semantic.DeepEqual(i.Status.LoadBalancer.Ingress, addresses) {
 			want := i.DeepCopy()
 			want.Status.LoadBalancer.Ingress = addresses

@@ -24,8 +24,6 @@ import (
 )
 
 const (
-	// confirmWithin is how long a status waits for a peer that does not confirm a Gateway's version.
-	confirmWithin = 5 * time.Second
 	// writeWithin bounds one request to the API.
 	writeWithin = 10 * time.Second
 	// A write that has failed is tried again after a pause that grows from the first to the last.
@@ -38,6 +36,9 @@ type served struct {
 	ports    map[feed.PortKey]int // the machine's, for those of the Gateways
 	updates  []gateway.Update
 	objects  map[feed.Key]gateway.Object // that the Gateways were made of
+	// onMachine says that the machine's ports serve Ingresses, among them the newIngresses.
+	onMachine    bool
+	newIngresses []string
 	// complete says that gateways has all; before, no Service is deleted.
 	complete bool
 	// needsClass says that the GatewayClass of every mesh is to be made.
@@ -59,7 +60,7 @@ func (s *Server) publishState(ctx context.Context) {
 		if state := s.served.Load(); state != nil {
 			waits, err := s.publishOnce(ctx, state, waiting)
 			if err != nil {
-				s.log.DebugContext(ctx, "cannot write what Gateways need", "err", err, "retryAfter", pause)
+				s.log.DebugContext(ctx, "cannot write what Ingresses and Gateways need", "err", err, "retryAfter", pause)
 				again, pause = time.After(pause), min(2*pause, lastPause)
 			} else {
 				pause = firstPause
@@ -88,6 +89,7 @@ func (s *Server) publishOnce(ctx context.Context, state *served, waiting map[typ
 	}
 	peers := s.listServingPeers()
 	if slices.Contains(peers, s.cfg.Kit.Peer) {
+		write(func(ctx context.Context) error { return s.confirmIngresses(ctx, state) })
 		for _, g := range state.gateways {
 			write(func(ctx context.Context) error { return s.writeSlices(ctx, g, state.ports, true) })
 		}
@@ -162,7 +164,7 @@ func (s *Server) listUnconfirmed(all []*route.Gateway, peers []member.Name, wait
 		if unconfirmed[uid] = true; waiting[uid].IsZero() {
 			waiting[uid] = time.Now()
 		}
-		held[uid] = time.Since(waiting[uid]) < confirmWithin
+		held[uid] = time.Since(waiting[uid]) < ingressclass.ConfirmWithin
 	}
 	for uid := range waiting {
 		if !unconfirmed[uid] {

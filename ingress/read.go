@@ -25,6 +25,7 @@ const maxNote = 900
 // ingressPlan is what the Ingresses ask of the peers.
 type ingressPlan struct {
 	onMachines *route.Table     // for the machines' own ports
+	waiting    []string         // the generations of those in it that have no addresses yet
 	classes    []*route.Gateway // those with addresses of their own
 	updates    []gateway.Update // of their Ingresses
 	objects    map[feed.Key]gateway.Object
@@ -53,6 +54,7 @@ func (s *Server) readIngresses() (plan ingressPlan) {
 		}
 	}
 	plan.onMachines, plan.objects, plan.secrets = tables[""], map[feed.Key]gateway.Object{}, map[types.NamespacedName]bool{}
+	plan.waiting = listNew(byClass[""])
 	for name, table := range tables {
 		maps.Copy(plan.secrets, table.ListSecrets())
 		for _, i := range byClass[name] {

@@ -140,6 +140,7 @@ func (s *Server) readObjects(ctx context.Context, p *plan, unread map[source]str
 	}
 	p.served = p.gateways
 	p.served.gateways, p.served.updates = slices.Concat(p.ingresses.classes, p.gateways.gateways), slices.Concat(p.ingresses.updates, p.gateways.updates)
+	p.served.onMachine, p.served.newIngresses = len(s.machinePorts) > 0, p.ingresses.waiting
 	var open bool
 	p.served.ports, open = s.programGateways(ctx, p.served.gateways)
 	if p.again == nil && (!open || s.refused != "") {

@@ -112,6 +112,7 @@ func componentAccess() (a Access) {
 		record)
 	role("system:skein-ingress-status", accountSubjects("ingress-status-controller"),
 		newRule("", resourceNames("nodes", "services", "pods"), readVerbs()...),
+		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...), // in which peers confirm that they have the rules
 		newRule("networking.k8s.io", resourceNames("ingresses", "ingressclasses"), readVerbs()...),
 		newRule("networking.k8s.io", resourceNames("ingresses/status"), "patch"),
 		record)

@@ -4,17 +4,21 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	corelisters "k8s.io/client-go/listers/core/v1"
+	discoverylisters "k8s.io/client-go/listers/discovery/v1"
 	networkinglisters "k8s.io/client-go/listers/networking/v1"
 
 	"skein.dev/skein/api/component"
@@ -40,6 +44,10 @@ type ingresses struct {
 
 	services corelisters.ServiceLister
 	pods     corelisters.PodLister
+	slices   discoverylisters.EndpointSliceLister
+
+	mu      sync.Mutex            // guards the field below
+	waiting map[run.Key]time.Time // since when an Ingress waits for peers
 }
 
 // NewIngress returns the controller of the addresses of Ingresses that the peers serve on the machines' ports.
@@ -47,6 +55,8 @@ func NewIngress(kit component.Kit) (run.Controller, error) {
 	nodes, all, classes := kit.Informers.Core().V1().Nodes(), kit.Informers.Networking().V1().Ingresses(), kit.Informers.Networking().V1().IngressClasses()
 	services, pods := kit.Informers.Core().V1().Services(), kit.Informers.Core().V1().Pods()
 	c := &ingresses{kit: kit, lister: all.Lister(), classes: classes.Lister(), nodes: nodes.Lister(), services: services.Lister(), pods: pods.Lister()}
+	confirmations := kit.Informers.Discovery().V1().EndpointSlices()
+	c.slices, c.waiting = confirmations.Lister(), map[run.Key]time.Time{}
 	keysOfTaker := func(obj any) []run.Key {
 		if len(ingressclass.ListPorts(obj)) == 0 {
 			return nil
@@ -61,6 +71,7 @@ func NewIngress(kit component.Kit) (run.Controller, error) {
 			{Informer: classes.Informer(), Keys: func(any) []run.Key { return c.keysOfAll() }},
 			{Informer: services.Informer(), Keys: keysOfTaker},
 			{Informer: pods.Informer(), Keys: keysOfTaker},
+			{Informer: confirmations.Informer(), Keys: c.keysOfWaiting},
 		},
 		Writes:    []string{"ingresses.networking.k8s.io/status"},
 		Reconcile: c.reconcile,
@@ -75,7 +86,47 @@ func (c *ingresses) keysOfAll() []run.Key {
 	return run.KeysOf(all)
 }
 
+// keysOfWaiting returns the Ingresses for which a slice may have news.
+func (c *ingresses) keysOfWaiting(obj any) []run.Key {
+	if slice, ok := obj.(*discoveryv1.EndpointSlice); !ok || slice.Annotations[ingressclass.ConfirmedAnnotation] == "" {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Keys(c.waiting))
+}
+
+// waitForPeers returns for how long an Ingress is still to wait until the machines with these addresses
+// confirm that they have its rules.
+func (c *ingresses) waitForPeers(key run.Key, i *networkingv1.Ingress, nodes []*corev1.Node, at []networkingv1.IngressLoadBalancerIngress) time.Duration {
+	c.mu.Lock() // so that no confirmation is missed between the reading and the note
+	defer c.mu.Unlock()
+	if !slices.ContainsFunc(nodes, func(n *corev1.Node) bool {
+		name := ingressclass.NameConfirmation(n.Name)
+		slice, _ := c.slices.EndpointSlices(name.Namespace).Get(name.Name) // it fails only if there is none
+		return !ingressclass.Confirms(slice, ingressclass.NameGeneration(i)) && slices.ContainsFunc(at, func(in networkingv1.IngressLoadBalancerIngress) bool {
+			return in.IP == findAddress(n, corev1.IPv4Protocol) || in.IP == findAddress(n, corev1.IPv6Protocol)
+		})
+	}) {
+		return 0
+	}
+	if c.waiting[key].IsZero() {
+		c.waiting[key] = time.Now()
+	}
+	return max(0, ingressclass.ConfirmWithin-time.Since(c.waiting[key]))
+}
+
 func (c *ingresses) reconcile(ctx context.Context, key run.Key) (time.Duration, error) {
+	after, err := c.writeStatus(ctx, key)
+	if after == 0 && err == nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.waiting, key)
+	}
+	return after, err
+}
+
+func (c *ingresses) writeStatus(ctx context.Context, key run.Key) (time.Duration, error) {
 	i, err := c.lister.Ingresses(key.Namespace).Get(key.Name)
 	if apierrors.IsNotFound(err) {
 		return 0, nil
@@ -97,6 +148,11 @@ func (c *ingresses) reconcile(ctx context.Context, key run.Key) (time.Duration, 
 		services, _ := c.services.List(labels.Everything()) // an informer's lister does not fail
 		pods, _ := c.pods.List(labels.Everything())         // likewise
 		want = listServingAddresses(nodes, services, pods)
+		if ingressclass.NeedsConfirmation(i) {
+			if rest := c.waitForPeers(key, i, nodes, want); rest > 0 {
+				return rest, nil
+			}
+		}
 	}
 	if slices.EqualFunc(want, i.Status.LoadBalancer.Ingress, func(a, b networkingv1.IngressLoadBalancerIngress) bool { return a.IP == b.IP }) {
 		return 0, nil
