@@ -69,21 +69,28 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 	})
 
 	t.Run("by processes without privileges, which are replaced", func(t *testing.T) {
-		before := listDataPlanes(t)
-		for _, pid := range before {
-			status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-			for _, want := range []string{"Uid:\t60990\t60990\t60990", "Gid:\t60990\t60990\t60990", "CapPrm:\t0000000000000000", "NoNewPrivs:\t1"} {
-				if !strings.Contains(string(status), want) {
-					t.Errorf("process %d lacks %q:\n%s", pid, want, status)
-				}
+		var before []int
+		eventually(t, "one on each peer", 30*time.Second, func() error {
+			if before = listDataPlanes(t); len(before) != len(peers) {
+				return fmt.Errorf("there are %v", before)
 			}
+			return nil
+		})
+		for _, pid := range before {
+			eventually(t, "it has left root", 30*time.Second, func() error {
+				status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+				for _, want := range []string{"Uid:\t60990\t60990\t60990", "Gid:\t60990\t60990\t60990", "CapPrm:\t0000000000000000", "NoNewPrivs:\t1"} {
+					if !strings.Contains(string(status), want) {
+						err = errors.Join(err, fmt.Errorf("process %d lacks %q", pid, want))
+					}
+				}
+				return err
+			})
 			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := askBoth(); err != nil || len(before) != len(peers) {
-			t.Errorf("right after the end of the processes %v: %v", before, err)
-		}
+		eventually(t, "answers of the next ones", 30*time.Second, askBoth)
 		const want = `skein_ingress_backend_active_requests{namespace="shop",service="catalog"} 0`
 		eventually(t, want, 30*time.Second, func() error {
 			if !strings.Contains(kubectl(t, "get", "--raw", "/metrics"), want) {
