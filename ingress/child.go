@@ -15,8 +15,9 @@ import (
 const (
 	// drainWithin bounds the end of a data plane that is no longer needed.
 	drainWithin = feed.ShutdownGrace + 2*time.Second
-	// A data plane that fails is replaced at once, unless the one before has failed less than so long ago.
-	failsAgainWithin = 10 * time.Second
+	// A data plane that fails is replaced at once, unless the one before has failed less than so long ago. That is
+	// more than it takes to find out that one hangs.
+	failsAgainWithin = 30 * time.Second
 )
 
 // child is one life of the data plane.
@@ -59,7 +60,7 @@ func (s *Server) feedDataPlane(ctx context.Context, state feed.State) error {
 			err = fmt.Errorf("%w (%v)", err, c.status) //nolint:errorlint // it may be nil
 			s.retireChild()
 		}
-		if time.Since(s.lastFailure) < failsAgainWithin {
+		if ctx.Err() != nil || time.Since(s.lastFailure) < failsAgainWithin {
 			return fmt.Errorf("run data plane: %w", err)
 		}
 		s.lastFailure = time.Now()
