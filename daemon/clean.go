@@ -171,7 +171,7 @@ func Clean(ctx context.Context, c Config) error {
 		return err
 	}
 	if !datapath.NoNftables {
-		err = nft.NewFilter("").Clean(ctx)
+		err = errors.Join(nft.NewFilter("").Clean(ctx), nft.WriteRelays("", nil))
 	}
 	return errors.Join(err, n.Clean(ctx), cleanOtherProxyModes(ctx, datapath), network.RemoveCNIConfig(e.CNIConfDir()))
 }

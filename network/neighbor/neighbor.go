@@ -32,6 +32,7 @@ type Config struct {
 type Responder struct {
 	cfg      Config
 	stations map[int]*station // by the index of the interface
+	links    []link           // as Listen has found them last
 	readers  sync.WaitGroup
 }
 
@@ -50,6 +51,7 @@ func (r *Responder) Listen(all []netip.Addr) error {
 	if err != nil {
 		return err
 	}
+	r.links = links
 	want := map[int][]netip.Addr{}
 	for _, a := range all {
 		for _, l := range chooseLinks(links, a, r.cfg.Own) {
@@ -91,6 +93,20 @@ func (r *Responder) Announce(a netip.Addr) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// FindNetwork returns the index of the interface on which an address is answered for, as of the last
+// Listen, and which of Config.Own is there, with the length of its prefix. ok is false if none of
+// the address's family is.
+func (r *Responder) FindNetwork(a netip.Addr) (index int, own netip.Prefix, ok bool) {
+	for _, l := range chooseLinks(r.links, a, r.cfg.Own) {
+		for _, p := range l.networks {
+			if p.Addr().Is4() == a.Is4() && slices.Contains(r.cfg.Own, p.Addr()) {
+				return l.Index, p, true
+			}
+		}
+	}
+	return 0, netip.Prefix{}, false
 }
 
 // Close answers for nothing any more.

@@ -1,6 +1,6 @@
 // Package announce has each address of a pool, and the virtual address of the API, answered for by
 // one peer, in whose network clients and routers then find it. Any peer takes the traffic: package
-// proxy sees to that.
+// proxy sees to that. With externalTrafficPolicy Local it relays it to the machines with pods.
 //
 // Its invariant: it answers only while package owner allows it. While there is no such address, it
 // waits for one and does nothing else.
@@ -30,6 +30,7 @@ import (
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/network/neighbor"
+	"skein.dev/skein/network/nft"
 	"skein.dev/skein/proxy/owner"
 )
 
@@ -119,6 +120,9 @@ func (a *Announcer) Wake() {
 
 // Run answers for addresses until ctx ends, and then gives them back.
 func (a *Announcer) Run(ctx context.Context) error {
+	if err := nft.WriteRelays("", nil); err != nil { // as without nftables
+		a.log.DebugContext(ctx, "cannot remove the relays of a daemon that was killed", "err", err)
+	}
 	if !cache.WaitForCacheSync(ctx.Done(), a.synced...) {
 		return nil
 	}
@@ -181,11 +185,14 @@ func (a *Announcer) answerForAddresses(ctx context.Context) error {
 	h := &herald{responder: neighbor.New(neighbor.Config{MayAnswer: a.mayAnswer, Own: a.cfg.Own, Log: a.log}), log: a.log, tell: a.tellUsers}
 	defer h.responder.Close()
 	defer a.giveBack(ctx)
+	relays := &relayWriter{log: a.log, wake: a.Wake}
+	defer relays.replace(ctx, nil)
 	for a.isNeeded() {
 		members := a.cfg.View.Changed()
 		a.changeOwners(ctx)
 		held := a.listHeld()
 		wait := h.announceHeld(ctx, held, a.mayAnswer)
+		relays.replace(ctx, a.planRelays(held, h.responder))
 		if len(held) == 0 {
 			wait = repeatEvery
 		}

@@ -92,7 +92,7 @@ func (c Cluster) Wants() map[netip.Addr]member.Name {
 			if !shared {
 				peers = running
 			}
-			able[a] = slices.DeleteFunc(slices.Clone(peers), func(p member.Name) bool { return !c.mayAnswer(p, svc, pool) })
+			able[a] = c.listAble(peers, svc, pool)
 		}
 	}
 	out := map[netip.Addr]member.Name{}
@@ -142,16 +142,30 @@ func (c Cluster) hidesClients(p member.Name) bool {
 	})
 }
 
-// mayAnswer reports whether clients of the service can be sent to the peer.
-func (c Cluster) mayAnswer(p member.Name, svc *corev1.Service, pool addresspool.Pool) bool {
-	node := c.findNode(p)
-	if !component.TakesClients(node) {
-		return false
+// listAble returns those of the peers to which clients of the service can be sent. With
+// externalTrafficPolicy Local these have its pods; if none that is heard has, any can relay to the
+// machines that do, such as workers.
+func (c Cluster) listAble(peers []member.Name, svc *corev1.Service, pool addresspool.Pool) []member.Name {
+	peers = slices.DeleteFunc(slices.Clone(peers), func(p member.Name) bool { return !isInPool(c.findNode(p), pool) })
+	if !isLocal(svc) {
+		return peers
 	}
+	near := slices.DeleteFunc(slices.Clone(peers), func(p member.Name) bool { return !component.HasReadyEndpoint(c.Slices(svc), string(p)) })
+	if len(without(near, c.Silent)) > 0 || !isRelayed(svc) {
+		return near
+	}
+	if ready, _ := c.listMachines(svc, pool); len(ready) == 0 {
+		return near
+	}
+	return slices.DeleteFunc(peers, c.hidesClients) // it may have no nftables
+}
+
+// isInPool reports whether a node takes clients at the addresses of a pool.
+func isInPool(node *corev1.Node, pool addresspool.Pool) bool {
 	for label, want := range pool.Spec.NodeSelector {
 		if got, ok := node.Labels[label]; !ok || got != want {
 			return false
 		}
 	}
-	return svc.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal || component.HasReadyEndpoint(c.Slices(svc), string(p))
+	return component.TakesClients(node)
 }

@@ -37,6 +37,7 @@ func TestAnAddressIsAnsweredForWhereItsClientsCanBeSent(t *testing.T) {
 		"nor one that users leave out":         {edit: func(c *owner.Cluster) { c.Nodes[0].Labels[corev1.LabelNodeExcludeBalancers] = "" }, want: "[b c]"},
 		"only those that the pool names":       {edit: func(c *owner.Cluster) { c.Pools[0].Spec.NodeSelector = map[string]string{"site": "b"} }, want: "[b]"},
 		"Local: only those with ready pods":    {svc: local, want: "[c]"},
+		"or all, to relay to a worker":         {edit: func(c *owner.Cluster) { c.Peers[2].Worker = true }, svc: local, want: "[a b]"},
 		"none for another's load balancer":     {svc: func(s *corev1.Service) { s.Spec.LoadBalancerClass = new("else") }, want: "[]"},
 		"none for addresses of no pool":        {edit: func(c *owner.Cluster) { c.Pools = nil }, want: "[]"},
 	} {

@@ -136,10 +136,7 @@ func (r portRenderer) renderFront(a netip.Addr, port int32, localOnly bool) (lb.
 	}
 	s := lb.Service{
 		Front: lb.Front{Addr: a, Protocol: proto, Port: uint16(port)},
-		Name:  servicePortName(r.svc, r.port), UID: string(r.svc.UID),
-	}
-	if r.svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP {
-		s.Affinity = affinityTimeout(r.svc)
+		Name:  servicePortName(r.svc, r.port), UID: string(r.svc.UID), Affinity: Affinity(r.svc),
 	}
 	all := r.found[a.Is4()]
 	use := chooseEndpoints(all, r.at, localOnly)
@@ -165,7 +162,11 @@ func servicePortName(svc *corev1.Service, port corev1.ServicePort) string {
 	return n
 }
 
-func affinityTimeout(svc *corev1.Service) time.Duration {
+// Affinity returns for how long a client of the service keeps its pod; 0: it has no affinity.
+func Affinity(svc *corev1.Service) time.Duration {
+	if svc.Spec.SessionAffinity != corev1.ServiceAffinityClientIP {
+		return 0
+	}
 	c := svc.Spec.SessionAffinityConfig
 	if c == nil || c.ClientIP == nil || c.ClientIP.TimeoutSeconds == nil || *c.ClientIP.TimeoutSeconds < 1 {
 		return time.Duration(corev1.DefaultClientIPServiceAffinitySeconds) * time.Second
