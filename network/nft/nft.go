@@ -426,18 +426,14 @@ func (t *Table) commitChangeLocked(c *nftables.Conn, ch lb.Change) error {
 	tx := &transaction{c: c, pods: t.cfg.Pods, writtenChains: t.chains, useChanges: map[netip.Addr]int{}}
 	for _, fr := range ch.Remove {
 		if old, ok := t.written[fr]; ok {
-			if err := tx.removeFront(familyFor(fr), old); err != nil {
-				return err
-			}
+			tx.removeFront(familyFor(fr), old)
 		}
 	}
 	for _, s := range ch.Set {
 		old, ok := t.written[s.Front]
-		if err := tx.setService(familyFor(s.Front), t.planService(s), old, ok); err != nil {
-			return err
-		}
+		tx.setService(familyFor(s.Front), t.planService(s), old, ok)
 	}
-	if err := tx.updateHairpins(t.backendUses); err != nil {
+	if err := errors.Join(tx.writeElements(), tx.updateHairpins(t.backendUses)); err != nil {
 		return err
 	}
 	if err := c.Flush(); err != nil {

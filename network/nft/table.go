@@ -50,6 +50,8 @@ const (
 const (
 	reg0        = 8 // first register of lookup keys
 	maxElements = 500
+	// maxVerdicts is maxElements for elements with a comment and a chain's name, of up to 460 bytes.
+	maxVerdicts = 128
 )
 
 // family is one of the two tables, IPv4's or IPv6's.

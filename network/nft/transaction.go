@@ -18,30 +18,68 @@ type transaction struct {
 	pods          []netip.Prefix
 	writtenChains map[bool]map[string]bool // as Table.chains
 	useChanges    map[netip.Addr]int       // to add to Table.backendUses
+	ipv4, ipv6    mapChanges
 }
 
-func (f family) dispatchMap(fr lb.Front) *nftables.Set {
-	if fr.Addr.IsUnspecified() {
-		return f.nodePortMap()
+// mapChanges are those of one table. They are sent together: the kernel acknowledges each message,
+// and to read that costs more than its elements do.
+type mapChanges struct{ backends, services, nodePorts elementChanges }
+
+// elementChanges are the elements to delete from a map, and those to add after that.
+type elementChanges struct{ del, add []nftables.SetElement }
+
+func (tx *transaction) changesOf(f family) *mapChanges {
+	if f.isIPv4() {
+		return &tx.ipv4
 	}
-	return f.serviceMap()
+	return &tx.ipv6
+}
+
+// dispatchChanges returns the changes of the verdict map that has the front.
+func (tx *transaction) dispatchChanges(f family, fr lb.Front) *elementChanges {
+	if fr.Addr.IsUnspecified() {
+		return &tx.changesOf(f).nodePorts
+	}
+	return &tx.changesOf(f).services
+}
+
+// writeElements makes the messages for the collected changes of the maps.
+func (tx *transaction) writeElements() error {
+	for _, f := range bothFamilies() {
+		all := tx.changesOf(f)
+		for _, one := range []struct {
+			elementChanges
+			set *nftables.Set
+		}{{all.backends, f.backendMap()}, {all.services, f.serviceMap()}, {all.nodePorts, f.nodePortMap()}} {
+			for part := range slices.Chunk(one.del, maxElements) {
+				if err := tx.c.SetDeleteElements(one.set, part); err != nil {
+					return fmt.Errorf("delete from map %s: %w", one.set.Name, err)
+				}
+			}
+			for part := range slices.Chunk(one.add, maxVerdicts) {
+				if err := tx.c.SetAddElements(one.set, part); err != nil {
+					return fmt.Errorf("add to map %s: %w", one.set.Name, err)
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // removeFront deletes a front with its backends.
-func (tx *transaction) removeFront(f family, old writtenService) error {
-	// Encoding a deletion by key cannot fail.
-	_ = tx.c.SetDeleteElements(f.dispatchMap(old.Front), []nftables.SetElement{{Key: frontKey(old.Front)}})
-	return tx.updateBackends(f, old, writtenService{Service: lb.Service{Front: old.Front}})
+func (tx *transaction) removeFront(f family, old writtenService) {
+	fronts := tx.dispatchChanges(f, old.Front)
+	fronts.del = append(fronts.del, nftables.SetElement{Key: frontKey(old.Front)})
+	tx.updateBackends(f, old, writtenService{Service: lb.Service{Front: old.Front}})
 }
 
 // updateBackends replaces the front's backends.
-func (tx *transaction) updateBackends(f family, old, next writtenService) error {
+func (tx *transaction) updateBackends(f family, old, next writtenService) {
 	tx.countBackendUses(slices.Concat(old.Backends, old.Inside), -1)
 	tx.countBackendUses(slices.Concat(next.Backends, next.Inside), 1)
-	if err := tx.updateBackendElements(f, next.Front, 0, old.mappedBackends(), next.mappedBackends()); err != nil {
-		return err
-	}
-	return tx.updateBackendElements(f, next.Front, firstInside, old.Inside, next.Inside)
+	backends := &tx.changesOf(f).backends
+	backends.replaceBackends(next.Front, 0, old.mappedBackends(), next.mappedBackends())
+	backends.replaceBackends(next.Front, firstInside, old.Inside, next.Inside)
 }
 
 func (tx *transaction) countBackendUses(backends []netip.AddrPort, by int) {
@@ -51,32 +89,24 @@ func (tx *transaction) countBackendUses(backends []netip.AddrPort, by int) {
 }
 
 // setService writes a service over its former state.
-func (tx *transaction) setService(f family, s, old writtenService, existed bool) error {
-	if err := tx.updateBackends(f, old, s); err != nil {
-		return err
-	}
+func (tx *transaction) setService(f family, s, old writtenService, existed bool) {
+	tx.updateBackends(f, old, s)
 	before, _ := f.planChains(old, tx.pods)
 	after, chains := f.planChains(s, tx.pods)
-	redirect := !existed || old.adopted || *before != *after
-	if existed && redirect {
-		if err := tx.c.SetDeleteElements(f.dispatchMap(s.Front), []nftables.SetElement{{Key: frontKey(s.Front)}}); err != nil {
-			return fmt.Errorf("redirect %s: %w", s.Front, err)
-		}
-	}
 	for _, ch := range chains {
 		if !tx.writtenChains[f.isIPv4()][ch.name] {
 			tx.writtenChains[f.isIPv4()][ch.name] = true
 			tx.writeChain(f, ch)
 		}
 	}
-	if !redirect {
-		return nil
+	if existed && !old.adopted && *before == *after {
+		return
 	}
-	el := nftables.SetElement{Key: frontKey(s.Front), VerdictData: after, Comment: shortComment(s.Name)}
-	if err := tx.c.SetAddElements(f.dispatchMap(s.Front), []nftables.SetElement{el}); err != nil {
-		return fmt.Errorf("direct %s: %w", s.Front, err)
+	fronts := tx.dispatchChanges(f, s.Front)
+	if existed {
+		fronts.del = append(fronts.del, nftables.SetElement{Key: frontKey(s.Front)})
 	}
-	return nil
+	fronts.add = append(fronts.add, nftables.SetElement{Key: frontKey(s.Front), VerdictData: after, Comment: shortComment(s.Name)})
 }
 
 // writeChain creates a chain or replaces its rules.
@@ -89,32 +119,19 @@ func (tx *transaction) writeChain(f family, ch chain) {
 // shortComment cuts a name to the length that the kernel accepts.
 func shortComment(name string) string { return name[:min(len(name), 120)] }
 
-// updateBackendElements changes the backends that are numbered from first on, where
-// they differ.
-func (tx *transaction) updateBackendElements(f family, fr lb.Front, first uint32, old, next []netip.AddrPort) error {
-	var del, add []nftables.SetElement
+// replaceBackends changes the backends that are numbered from first on, where they differ.
+func (c *elementChanges) replaceBackends(fr lb.Front, first uint32, old, next []netip.AddrPort) {
 	for i := range max(len(old), len(next)) {
 		if i < len(old) && i < len(next) && old[i] == next[i] {
 			continue
 		}
 		if i < len(old) {
-			del = append(del, nftables.SetElement{Key: backendKey(fr, first+uint32(i))})
+			c.del = append(c.del, nftables.SetElement{Key: backendKey(fr, first+uint32(i))})
 		}
 		if i < len(next) {
-			add = append(add, nftables.SetElement{Key: backendKey(fr, first+uint32(i)), Val: backendValue(next[i])})
+			c.add = append(c.add, nftables.SetElement{Key: backendKey(fr, first+uint32(i)), Val: backendValue(next[i])})
 		}
 	}
-	for _, part := range chunkElements(del) {
-		if err := tx.c.SetDeleteElements(f.backendMap(), part); err != nil {
-			return fmt.Errorf("delete backends of %s: %w", fr, err)
-		}
-	}
-	for _, part := range chunkElements(add) {
-		if err := tx.c.SetAddElements(f.backendMap(), part); err != nil {
-			return fmt.Errorf("add backends of %s: %w", fr, err)
-		}
-	}
-	return nil
 }
 
 func (f family) backendType() nftables.SetDatatype {
