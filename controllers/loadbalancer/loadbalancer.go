@@ -86,7 +86,7 @@ func New(kit component.Kit, members member.View, withPools bool) (run.Controller
 // keysOfService returns the service, and all that may wait for one of its ports.
 func (c *Controller) keysOfService(obj any) []run.Key {
 	svc, ok := obj.(*corev1.Service)
-	if !ok || svc.Spec.Type != corev1.ServiceTypeLoadBalancer && len(svc.Status.LoadBalancer.Ingress) == 0 {
+	if !ok || svc.Spec.Type != corev1.ServiceTypeLoadBalancer && len(svc.Status.LoadBalancer.Ingress) == 0 && !slices.Contains(svc.Finalizers, finalizer) {
 		return nil
 	}
 	return append(c.keysOfAll(), run.Key{Namespace: svc.Namespace, Name: svc.Name})
@@ -145,10 +145,14 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if err != nil {
 		return 0, fmt.Errorf("read service: %w", err)
 	}
+	pools := c.readPools()
+	if wantsFinalizer(svc, pools) != slices.Contains(svc.Finalizers, finalizer) {
+		return 0, c.toggleFinalizer(ctx, svc) // which causes the next reconcile
+	}
 	if !addresspool.IsOurs(svc) || svc.DeletionTimestamp != nil {
 		return 0, nil
 	}
-	if pools := c.readPools(); svc.Spec.Type == corev1.ServiceTypeLoadBalancer && usesPool(svc, pools) {
+	if svc.Spec.Type == corev1.ServiceTypeLoadBalancer && usesPool(svc, pools) {
 		return 0, c.assignFromPool(ctx, svc, pools)
 	}
 	var want []corev1.LoadBalancerIngress
