@@ -162,3 +162,26 @@ func TestAWorkerRequestsNoClientCertificates(t *testing.T) {
 		}
 	}
 }
+
+func TestANodeThatHasNotSeenATaintYetHasAConflict(t *testing.T) {
+	f := servertest.Start(t)
+	admin, own := f.Admin.CoreV1().Nodes(), f.Client(t, f.User(t, "system:node:n1", "system:nodes")).CoreV1().Nodes()
+	stale, err := own.Create(t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}, metav1.CreateOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	now := stale.DeepCopy()
+	now.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
+	if now, err = admin.Update(t.Context(), now, metav1.UpdateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := own.UpdateStatus(t.Context(), stale, metav1.UpdateOptions{}); !apierrors.IsConflict(err) {
+		t.Errorf("its status with the taints of before: %v", err)
+	}
+	for _, version := range []string{now.ResourceVersion, ""} {
+		stale.ResourceVersion = version
+		if _, err := own.Update(t.Context(), stale, metav1.UpdateOptions{}); !apierrors.IsForbidden(err) {
+			t.Errorf("taking the taint away at version %q: %v", version, err)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package admit
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/admission"
+	genericregistry "k8s.io/apiserver/pkg/registry/generic/registry"
 	kubeletapis "k8s.io/kubelet/pkg/apis"
 
 	"skein.dev/skein/api/peerid"
@@ -97,6 +99,9 @@ func restrictNode(node string, a admission.Attributes) error {
 		old = &corev1.Node{}
 	}
 	switch {
+	case update && n.ResourceVersion != "" && n.ResourceVersion != old.ResourceVersion:
+		// The registry would refuse it, but only later: what others have changed since is not the node's doing.
+		return apierrors.NewConflict(corev1.Resource("nodes"), node, errors.New(genericregistry.OptimisticLockErrorMsg))
 	case n.Spec.ConfigSource != nil && !equality.Semantic.DeepEqual(n.Spec.ConfigSource, old.Spec.ConfigSource):
 		return newForbidden(a, "node %q is not allowed to update configSource to a new non-nil configSource", node)
 	case update && !equality.Semantic.DeepEqual(n.Spec.Taints, old.Spec.Taints):
