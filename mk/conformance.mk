@@ -15,13 +15,19 @@ CONFORMANCE_RUN  = cd tests/conformance && $(GO) run ./run -skein $(abspath $(SK
 	-images $(abspath $(CONFORMANCE)/images) -out $(abspath $(CONFORMANCE)) -procs $(PROCS) \
 	-focus '$(FOCUS)' -skip '$(SKIP)' $(if $(BEYOND),-beyond -labels '$(LABELS)') -commit $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown) $(CONFORMANCE_FLAGS)
 
-.PHONY: conformance conformance-sample conformance-suite conformance-images
+.PHONY: conformance conformance-loadbalancer conformance-sample conformance-suite conformance-images
 
 conformance: build conformance-suite conformance-images ## upstream's conformance tests [FOCUS=regex] [SKIP=regex] [PROCS=n]; BEYOND=1: the others [LABELS=filter]
 	$(CONFORMANCE_RUN)
 
 conformance-sample: build conformance-suite conformance-images ## about 30 fast conformance tests of all SIGs
 	$(CONFORMANCE_RUN) -list sample.txt
+
+conformance-loadbalancer: BEYOND = 1
+conformance-loadbalancer: LABELS = /^Feature:LoadBalancer/
+conformance-loadbalancer: PROCS = 6
+conformance-loadbalancer: build conformance-suite conformance-images ## upstream's tests of load balancers, from a machine outside of the cluster [FOCUS=regex]
+	$(CONFORMANCE_RUN) -outside
 
 conformance-suite: $(addprefix $(CONFORMANCE_BIN)/,e2e.test ginkgo kubectl agnhost nnp regression-issue-74839 sample-apiserver etcd coredns mirror)
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 )
 
@@ -15,6 +16,7 @@ import (
 // so apart from any other lab.
 type lab struct {
 	skein, dir string
+	workers    int // beside the peers
 	out        io.Writer
 }
 
@@ -23,14 +25,15 @@ func (l lab) bringUp(ctx context.Context, images string) error {
 	if err := os.MkdirAll(filepath.Dir(l.dir), 0o755); err != nil {
 		return fmt.Errorf("make lab: %w", err)
 	}
-	_, err := l.runVerb(ctx, "up", "--peers", "3", "--images", images)
+	_, err := l.runVerb(ctx, "up", "--peers", "3", "--workers", strconv.Itoa(l.workers), "--images", images)
 	return err
 }
 
 // peer is one of the lab.
 type peer struct {
-	Name string `json:"name"`
-	Dir  string `json:"dir"`
+	Name    string `json:"name"`
+	Dir     string `json:"dir"`
+	Address string `json:"address"`
 }
 
 func (l lab) listPeers(ctx context.Context) ([]peer, error) {

@@ -32,6 +32,7 @@ type config struct {
 	labDir     string
 	keep       bool
 	spread     bool
+	outside    bool
 	killLeader time.Duration // between kills of the store's leader; zero: none
 	apply      []string      // directories with a kustomization
 	document   string
@@ -71,6 +72,7 @@ func parseFlags() config {
 	flag.StringVar(&c.labDir, "lab-dir", "", "directory of the lab (default OUT/lab, or one below /tmp where that path is too long for sockets)")
 	flag.BoolVar(&c.keep, "keep", false, "leave the lab as it is at the end; the next run goes on with it")
 	flag.BoolVar(&c.spread, "spread", false, "lead the suite's connections to all peers in turn")
+	flag.BoolVar(&c.outside, "outside", false, "run the suite on a machine in the lab's network; the lab has an address pool and a worker")
 	flag.DurationVar(&c.killLeader, "kill-leader", 0, "kill the peer that leads the store at this interval, and start it again")
 	flag.StringVar(&c.document, "document", "", "file to write the result into, as Markdown")
 	flag.StringVar(&c.commit, "commit", "", "commit that the result is of")
@@ -85,6 +87,9 @@ func run(ctx context.Context, c config) error {
 			return fmt.Errorf("resolve path: %w", err)
 		}
 	}
+	if c.outside && (c.kubeconfig != "" || c.spread || c.killLeader > 0) {
+		return errors.New("run outside: the suite then asks one peer of a lab of our own: not with -kubeconfig, -spread or -kill-leader")
+	}
 	tests, err := c.choice.chooseTests(ctx, filepath.Join(c.programs, "e2e.test"))
 	if err != nil {
 		return err
@@ -94,8 +99,11 @@ func run(ctx context.Context, c config) error {
 	}
 	begin := time.Now()
 	var k *killer
+	l := lab{skein: c.skein, dir: c.labDir, out: os.Stderr}
+	if c.outside {
+		l.workers = 1 // tests of load balancers want a node that is no control plane
+	}
 	if c.kubeconfig == "" {
-		l := lab{skein: c.skein, dir: c.labDir, out: os.Stderr}
 		m, err := c.startLab(ctx, l)
 		if err != nil {
 			return err
@@ -123,13 +131,24 @@ func run(ctx context.Context, c config) error {
 			return err
 		}
 	}
+	s := suite{config: c, out: os.Stdout}
+	if c.outside {
+		if s.kubeconfig, err = c.prepareOutside(ctx, l); err != nil {
+			return err
+		}
+		s.enter = l.enterFabric()
+	}
 	stopKiller := k.startKilling(ctx)
-	results := suite{config: c, out: os.Stdout}.run(ctx, tests)
+	results := s.run(ctx, tests)
 	stopKiller()
 	for i, r := range results {
 		results[i].kills = k.killsDuring(r.begin, r.begin.Add(r.took))
 	}
-	sum := summarizeRun(results, time.Since(begin))
+	return c.report(summarizeRun(results, time.Since(begin)))
+}
+
+// report shows the summary, and fails unless the run has passed.
+func (c config) report(sum summary) error {
 	sum.printTo(os.Stdout)
 	if c.document != "" {
 		if err := sum.updateDocument(c); err != nil {

@@ -24,7 +24,8 @@ const hosts = `server = "http://` + mirrorAddr + `"
 // asInit is a script that runs its arguments, and shows that process as /proc/1 in the peer's own
 // mounts. Tests enter a node by the namespaces of process 1, and must arrive in the peer, not on
 // the machine of the lab. Pods in user namespaces need a /proc without such a cover: it is at $0.
-const asInit = `mkdir -p "$0"; mountpoint -q "$0" || mount -t proc proc "$0"; mount --bind "/proc/$$" /proc/1; exec "$@"`
+// A lab that was kept has the cover of the last run, of a process that has ended.
+const asInit = `mkdir -p "$0"; mountpoint -q "$0" || mount -t proc proc "$0"; umount -c /proc/1 2>/dev/null || true; mount --bind "/proc/$$" /proc/1; exec "$@"`
 
 // mirrors are registries within the peers that hold the suite's images. One
 // that ended with its peer is to be started again.

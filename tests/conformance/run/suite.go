@@ -21,7 +21,8 @@ import (
 // suite runs tests and collects their results.
 type suite struct {
 	config
-	out io.Writer // progress
+	out   io.Writer // progress
+	enter []string  // what runs ginkgo elsewhere than on this machine
 }
 
 // result is the result of one test.
@@ -121,7 +122,8 @@ func (s suite) runBatch(ctx context.Context, b batch) ([]types.SpecReport, error
 		"--kubeconfig", s.kubeconfig, "--kubectl-path", filepath.Join(s.programs, "kubectl"),
 		"--report-dir", filepath.Join(dir, "upstream"), "--node-schedulable-timeout", "2m",
 		"--num-nodes", "3") // many tests leave themselves out where they do not know of two
-	cmd := exec.CommandContext(ctx, filepath.Join(s.programs, "ginkgo"), append(args, s.choice.suiteFlags()...)...)
+	argv := slices.Concat(s.enter, []string{filepath.Join(s.programs, "ginkgo")}, args, s.choice.suiteFlags())
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
 	// Interrupted, ginkgo still lets tests clean up and writes its reports.
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
