@@ -15,6 +15,7 @@ import (
 	"skein.dev/skein/ingress"
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/proxy"
+	"skein.dev/skein/proxy/announce"
 )
 
 // makeIngress makes what serves Ingresses and Gateways. Only full peers do: it reads the Secrets with
@@ -26,8 +27,9 @@ func (p *peer) makeIngress(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	p.suspicions = announce.NewSuspicions(p.store, p.pool) // an address that has moved must not lead to the lost machine's pods
 	c := ingress.Config{
-		Kit: kit, Definitions: p.api.Definitions(), View: p.pool, IsInside: p.isInside, Domain: p.ClusterDomain,
+		Kit: kit, Definitions: p.api.Definitions(), View: p.suspicions, IsInside: p.isInside, Domain: p.ClusterDomain,
 		Metrics: p.ingressMetrics, RunDataPlane: p.runDataPlane,
 	}
 	for _, a := range p.Addresses {

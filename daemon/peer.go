@@ -78,9 +78,10 @@ type peer struct {
 	programs        *upgrade.Server // replaces the program of this peer, and passes on what is for others
 	sched           *sched.Scheduler
 	control         *controllers.Controllers
-	announcer       *announce.Announcer // of addresses of pools and of the API
-	schedMetrics    *metrics.Common     // of the scheduler's process and requests
-	controlMetrics  *metrics.Common     // likewise, of the controllers
+	announcer       *announce.Announcer  // of addresses of pools and of the API
+	suspicions      *announce.Suspicions // the ingress's view of the peers
+	schedMetrics    *metrics.Common      // of the scheduler's process and requests
+	controlMetrics  *metrics.Common      // likewise, of the controllers
 	backups         *backup.Keeper
 	schedule        *backup.Server // the schedule of backups, and what became of them
 	componentsMade  atomic.Bool    // its parts exist

@@ -35,7 +35,8 @@ func (p *peer) listParts() []Part {
 		{Name: "records", Run: p.recordSelf, Restart: true},             // the first peer's own record and ranges
 	}
 	if !p.APIOnly() {
-		parts = append(parts, p.nodeParts()...)                                         // pods, and before them what they ask for at once
+		parts = append(parts, p.nodeParts()...) // pods, and before them what they ask for at once
+		parts = append(parts, Part{Name: "suspicions", Run: p.suspicions.Run, Restart: true})
 		parts = append(parts, Part{Name: "ingress", Run: p.ingress.Run, Restart: true}) // after pods: clients from outside ask them
 	}
 	if p.sched != nil { // last: leading is given up first
