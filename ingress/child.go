@@ -5,8 +5,8 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"maps"
 	"os"
-	"slices"
 	"time"
 
 	"skein.dev/skein/ingress/feed"
@@ -81,7 +81,7 @@ func (c *child) sendState(state feed.State, within time.Duration) error {
 	select {
 	case <-c.broken: // the call tells why
 	default:
-		if len(order.Objects)+len(order.Backends)+len(order.Sockets) == 0 && slices.Equal(c.has.Dead, state.Dead) {
+		if len(order.Objects)+len(order.Backends)+len(order.Sockets) == 0 && maps.Equal(c.has.Machines, state.Machines) {
 			return nil
 		}
 	}

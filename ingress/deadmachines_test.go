@@ -51,3 +51,25 @@ func TestARequestEndsWithTheMachineOfItsPod(t *testing.T) {
 		}
 	}
 }
+
+func TestPodsOfASuspectMachineAreAskedLast(t *testing.T) {
+	doubtful := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusAccepted) }))
+	t.Cleanup(doubtful.Close)
+	all := append(newPods("alone", doubtful.Listener.Addr().String()), newPods("web", doubtful.Listener.Addr().String(), startPod(t))...)
+	for _, o := range []any{all[1], all[3]} {
+		o.(*discoveryv1.EndpointSlice).Endpoints[0].NodeName = new("n2")
+	}
+	m := startMachine(t, append(all, newIngress("alone", "alone.example", "/", "alone"), newIngress("web", "web.example", "/", "web"))...)
+	m.view.SetState("n2", member.Suspect)
+	for inARow, end := 0, time.Now().Add(20*time.Second); inARow < 30; inARow++ {
+		if code, _ := m.ask(t, "http://web.example/", nil); code != http.StatusOK {
+			inARow = 0
+		}
+		if time.Now().After(end) {
+			t.Fatal("requests still go to the suspect machine")
+		}
+	}
+	if code, text := m.ask(t, "http://alone.example/", nil); code != http.StatusAccepted {
+		t.Errorf("without another pod: %d %s", code, text)
+	}
+}

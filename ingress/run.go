@@ -86,7 +86,7 @@ func (s *Server) followObjects(ctx context.Context, helpers *sync.WaitGroup) err
 			p.state.Backends, err = s.resolveBackends(p.backends, p.state.Backends)
 		}
 		if s.cfg.View != nil {
-			members, p.state.Dead = s.cfg.View.Changed(), listDead(s.cfg.View)
+			members, p.state.Machines = s.cfg.View.Changed(), listDeadAndSuspect(s.cfg.View)
 		}
 		took := time.Since(began)
 		if err == nil {
@@ -115,10 +115,11 @@ func (s *Server) followObjects(ctx context.Context, helpers *sync.WaitGroup) err
 	return nil
 }
 
-func listDead(view member.View) (out []member.Name) {
+func listDeadAndSuspect(view member.View) map[member.Name]member.State {
+	out := map[member.Name]member.State{}
 	for _, p := range view.Peers() {
-		if p.State == member.Dead {
-			out = append(out, p.Name)
+		if p.State == member.Dead || p.State == member.Suspect {
+			out[p.Name] = p.State
 		}
 	}
 	return out

@@ -88,6 +88,7 @@ func (b *backends) tryEndpoints(ctx context.Context, c *call, prefer func([]feed
 		err = found.Refused
 	}
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	b.machines.putSuspectsLast(all) // before prefer: a suspicion ends no session
 	if prefer != nil {
 		if n := prefer(all); n > 0 {
 			all[0], all[n] = all[n], all[0]

@@ -89,20 +89,21 @@ func findCall(ctx context.Context) *call {
 // deadMachines ends the calls to pods whose machine has died: nothing else would for a quarter of an
 // hour, in which the kernel sends again what nobody takes.
 type deadMachines struct {
-	mu    sync.Mutex // guards the fields below
-	dead  map[member.Name]bool
-	calls map[*call]member.Name // by the machine of their pod
+	mu      sync.Mutex // guards the fields below
+	dead    map[member.Name]bool
+	suspect map[member.Name]bool
+	calls   map[*call]member.Name // by the machine of their pod
 }
 
-// setDead says which machines are dead now, and ends the calls to them.
-func (d *deadMachines) setDead(names []member.Name) {
-	dead := map[member.Name]bool{}
-	for _, name := range names {
-		dead[name] = true
+// setStates says which machines are dead or suspect now, and ends the calls to the dead.
+func (d *deadMachines) setStates(states map[member.Name]member.State) {
+	dead, suspect := map[member.Name]bool{}, map[member.Name]bool{}
+	for name, state := range states {
+		dead[name], suspect[name] = state == member.Dead, state == member.Suspect
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.dead = dead
+	d.dead, d.suspect = dead, suspect
 	for c, on := range d.calls {
 		if dead[on] {
 			c.end(errMachineDied)
@@ -114,6 +115,20 @@ func (d *deadMachines) isDead(machine member.Name) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.dead[machine]
+}
+
+// putSuspectsLast moves the endpoints on suspect machines behind the others, whose order stays.
+func (d *deadMachines) putSuspectsLast(all []feed.Endpoint) {
+	d.mu.Lock()
+	suspect := d.suspect // it is replaced, never changed
+	d.mu.Unlock()
+	next := 0
+	for i, at := range all {
+		if !suspect[at.Machine] {
+			all[next], all[i] = at, all[next]
+			next++
+		}
+	}
 }
 
 // noteCall notes that a call was sent to a pod on that machine. ctx is the call's.

@@ -38,7 +38,7 @@ func (all targets) findEndpoints(key feed.BackendKey) *feed.Endpoints {
 
 // carryOut brings the server to the state that an order leads to.
 func (s *server) carryOut(ctx context.Context, o feed.Order, files []*os.File) error {
-	s.backends.machines.setDead(o.Dead)
+	s.backends.machines.setStates(o.Machines)
 	s.changeTargets(o.Backends)
 	if err := s.changeObjects(o.Objects); err != nil {
 		return err

@@ -27,7 +27,7 @@ type State struct {
 	Objects  map[Key]gateway.Object
 	Backends map[BackendKey]*Endpoints
 	Sockets  map[PortKey]*Socket
-	Dead     []member.Name // machines
+	Machines map[member.Name]member.State // those that are dead or suspect
 }
 
 // BackendKey names a port of a Service.
@@ -117,7 +117,7 @@ type Order struct {
 	Objects      []Change[Key, json.RawMessage]
 	Backends     []Change[BackendKey, *Endpoints]
 	Sockets      []Change[PortKey, int] // the number of files
-	Dead         []member.Name
+	Machines     map[member.Name]member.State
 }
 
 // Change gives a key its value; the zero value removes it.
@@ -152,7 +152,7 @@ type Trouble struct {
 
 // NewOrder returns the order that leads from one state to another, and its files.
 func NewOrder(from, to State) (o Order, files []int, err error) {
-	o.Dead = to.Dead
+	o.Machines = to.Machines
 	for key, obj := range listChanges(from.Objects, to.Objects, isSameObject) {
 		text, err := encodeObject(obj)
 		if err != nil {
