@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -157,7 +158,10 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 	t.Run("also when the announcing peer is lost", func(t *testing.T) {
 		skipUnlessNightly(t)
 		lost := answerer(t, netip.MustParseAddr(shopAddress))
-		began := time.Now()
+		stop := watchOutage(func() error {
+			return curlOutside("catalog-", "--max-time", "0.5", "--cacert", certFile, "--resolve", "shop.example:443:"+shopAddress, "https://shop.example/")
+		})
+		defer stop()
 		skein(t, "lab", "cut", lost) // else its kernel would go on without it
 		skein(t, "lab", "kill", lost)
 		t.Cleanup(func() {
@@ -165,7 +169,42 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 			restart(t, lost)
 		})
 		eventually(t, "answers after the loss of "+lost, 40*time.Second, askBoth)
-		t.Logf("the shop answers again %v after %s was lost", time.Since(began), lost)
+		time.Sleep(5 * time.Second) // until its pods are known to be dead
+		t.Logf("requests went unanswered for %v when %s was lost", stop(), lost)
+	})
+}
+
+// watchOutage begins a request every 100 ms. stop returns the time from the beginning of the first that
+// failed to that of the one after the last.
+func watchOutage(ask func() error) (stop func() time.Duration) {
+	const every = 100 * time.Millisecond
+	var asking sync.WaitGroup
+	var mu sync.Mutex
+	var failed []time.Time
+	ended := make(chan struct{})
+	asking.Go(func() {
+		for tick := time.Tick(every); ; {
+			select {
+			case <-ended:
+				return
+			case began := <-tick:
+				asking.Go(func() {
+					if ask() != nil {
+						mu.Lock()
+						defer mu.Unlock()
+						failed = append(failed, began)
+					}
+				})
+			}
+		}
+	})
+	return sync.OnceValue(func() time.Duration {
+		close(ended)
+		asking.Wait()
+		if len(failed) == 0 {
+			return 0
+		}
+		return slices.MaxFunc(failed, time.Time.Compare).Sub(slices.MinFunc(failed, time.Time.Compare)) + every
 	})
 }
 
