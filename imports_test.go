@@ -34,9 +34,11 @@ var allowed = map[string][]string{
 	"localdisk":   {"api"},
 	"upgrade":     {"api"},
 	"backup":      {"api"},
+	"monitor":     {"api"},
 	"daemon": {
 		"api", "identity", "link", "network", "guard", "raftstore", "gossip", "apiserver",
 		"sched", "controllers", "engine", "kubelet", "proxy", "policy", "ingress", "dnsaddon", "localdisk", "upgrade", "backup",
+		"monitor",
 	},
 	"lab":      {"api"},
 	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "backup", "daemon", "upgrade"}, // daemon: only its Config, which the flags fill

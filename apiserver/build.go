@@ -366,7 +366,7 @@ func (s *Server) installKinds(g *genericapiserver.GenericAPIServer) error {
 		mountHandler(g, tokenkey.Path, s.tokens.KeysHandler())
 	}
 	for _, h := range s.cfg.Handlers {
-		if !h.Open {
+		if !h.Open && !h.Authorizes {
 			mountHandler(g, h.Path, h.Handler)
 		}
 	}

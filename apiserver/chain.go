@@ -43,6 +43,7 @@ func (s *Server) buildHandlerChain(api http.Handler, c *genericapiserver.Config)
 	h := withFence(s.fastPath.wrapHandler(s.serveOpenAPI(s.refuseCustomProtobuf(api, c.Serializer))))
 	h = oldversions.Convert(h, s.objects, c.Serializer, c.MaxRequestBodyBytes)
 	h = genericapifilters.WithAuthorization(h, c.Authorization.Authorizer, c.Serializer)
+	h = s.withSelfAuthorizingHandlers(h)
 	s.fairness = fairness.New(fairness.Config{
 		Objects: s.objects, Client: s.ClientConfig(selfUser), Informers: s.Informers, MaxReads: s.cfg.MaxReads, MaxWrites: s.cfg.MaxWrites,
 		RequestTimeout: c.RequestTimeout, IsLongRunning: c.LongRunningFunc, IsInProcess: isInProcess, Next: h, Log: s.cfg.Log,

@@ -195,6 +195,9 @@ type Handler struct {
 	// Open handlers get requests before authentication. The others are
 	// authorized as non-resource URLs.
 	Open bool
+	// Authorizes says that the handler itself decides what the request's user, who may be anonymous,
+	// may do. Its path may then be one that would name a resource.
+	Authorizes bool
 	// Unbounded requests may take longer than RequestTimeout: they carry much.
 	Unbounded bool
 }

@@ -15,12 +15,7 @@ import (
 // servers of a process share, and this server's own.
 func (s *Server) installMetrics(at *mux.PathRecorderMux) {
 	routes.DefaultMetrics{}.Install(mux.NewPathRecorderMux("metrics")) // registers them
-	own := prometheus.NewRegistry()
-	own.MustRegister(objectCount{s})
-	if s.cfg.Metrics != nil {
-		own.MustRegister(s.cfg.Metrics)
-	}
-	all := promhttp.HandlerFor(prometheus.Gatherers{legacyregistry.DefaultGatherer, own}, promhttp.HandlerOpts{})
+	all := promhttp.HandlerFor(s.Gatherer(), promhttp.HandlerOpts{})
 	reset := legacyregistry.HandlerWithReset()
 	at.Handle("/metrics", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodDelete && s.cfg.Profiling {
@@ -30,6 +25,16 @@ func (s *Server) installMetrics(at *mux.PathRecorderMux) {
 		all.ServeHTTP(w, r)
 	}))
 	slis.SLIMetrics{}.Install(at)
+}
+
+// Gatherer returns the metrics that /metrics serves.
+func (s *Server) Gatherer() prometheus.Gatherer {
+	own := prometheus.NewRegistry()
+	own.MustRegister(objectCount{s})
+	if s.cfg.Metrics != nil {
+		own.MustRegister(s.cfg.Metrics)
+	}
+	return prometheus.Gatherers{legacyregistry.DefaultGatherer, own}
 }
 
 // objectCount counts the stored objects by resource. It implements prometheus.Collector.

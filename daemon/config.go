@@ -349,7 +349,7 @@ func setFlag(fs *pflag.FlagSet, key string, value any) error {
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "history-copies", "logging", "monitoring", "proxy-mode", "service-node-port-range", "vip"}
+	return []string{"access-log", "history-copies", "logging", "monitoring", "monitoring-max-series", "monitoring-retention", "proxy-mode", "service-node-port-range", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

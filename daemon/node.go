@@ -28,6 +28,7 @@ import (
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/link"
 	"skein.dev/skein/localdisk"
+	"skein.dev/skein/monitor"
 	"skein.dev/skein/network"
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/network/userspace"
@@ -76,7 +77,8 @@ type node struct {
 	kubelet        *kubelet.Kubelet
 	hostPorts      lb.Feed // from kubelet to proxy
 	fencing        *podFencing
-	historyAPI     http.ServeMux // the paths of the node API below history.Path
+	recorder       *monitor.Recorder // of metrics; nil: they are not recorded
+	historyAPI     http.ServeMux     // the paths of the node API below history.Path
 
 	datapath   network.Datapath
 	forwarder  *userspace.Forwarder // nil: the kernel forwards services
@@ -258,6 +260,9 @@ func (n *node) nodeParts() []Part {
 		Part{Name: "kubelet", Run: n.runKubelet, Restart: true},  // pods
 		Part{Name: "fencing", Run: n.fencing.Run, Restart: true}, // of those that must not run twice
 	)
+	if n.recorder != nil {
+		parts = append(parts, Part{Name: "monitoring", Run: n.recorder.Run, Restart: true}) // after the parts that it scrapes
+	}
 	if n.exchange != nil {
 		parts = append(parts, Part{Name: "images", Run: n.exchange.Run}) // other peers ask for ours
 	}

@@ -36,6 +36,7 @@ import (
 	"skein.dev/skein/identity"
 	"skein.dev/skein/ingress"
 	"skein.dev/skein/link"
+	"skein.dev/skein/monitor"
 	"skein.dev/skein/network"
 	"skein.dev/skein/proxy/announce"
 	"skein.dev/skein/raftstore"
@@ -75,6 +76,7 @@ type peer struct {
 	api             *apiserver.Server
 	peers           peerClient      // as selfUser, for Peer objects
 	history         *history.Mesh   // metrics and logs of all machines
+	monitorAPI      *monitor.API    // PromQL; nil: monitoring is off
 	programs        *upgrade.Server // replaces the program of this peer, and passes on what is for others
 	sched           *sched.Scheduler
 	control         *controllers.Controllers
@@ -95,7 +97,7 @@ type peer struct {
 // from membership on is a client of the API. What was opened is closed if a step fails.
 func (p *peer) makeParts(ctx context.Context) error {
 	for _, step := range []func(context.Context) error{
-		p.openPort, p.openStore, p.makeGossip, p.makeAPI, p.makeMembership, p.makeOwnNode, p.makeAnnouncer, p.makeRoles, p.makeBackups,
+		p.openPort, p.openStore, p.makeGossip, p.makeAPI, p.makeMembership, p.makeOwnNode, p.makeAnnouncer, p.makeRoles, p.makeMonitor, p.makeBackups,
 	} {
 		if err := step(ctx); err != nil {
 			p.close(ctx)
@@ -240,6 +242,7 @@ func (p *peer) makeAPI(context.Context) error {
 	}
 	p.history = p.newHistoryMesh()
 	p.ingressMetrics = ingress.NewMetrics()
+	promQL, queryMetrics := p.makeMonitorAPI()
 	p.api, err = apiserver.New(apiserver.Config{
 		Peer: p.record.Name, Store: p.store, CheckDisk: p.store.CheckDisk, CheckClock: p.store.CheckClock, Kinds: kinds.All(),
 		Listener: p.port.API(),
@@ -257,7 +260,7 @@ func (p *peer) makeAPI(context.Context) error {
 			TLS: p.asClient(identity.UseKubeletClient), CA: p.keyring.trusted[identity.Serving], Port: int32(p.NodePort),
 		},
 		// A joiner has no certificate yet, only a token, which its handler checks.
-		Handlers: []apiserver.Handler{
+		Handlers: append(promQL, []apiserver.Handler{
 			{Path: identity.JoinPath, Handler: join, Open: true},
 			{Path: identity.WitnessJoinPath, Handler: http.HandlerFunc(join.serveWitnessJoin), Open: true},
 			{Path: identity.WitnessPath, Handler: http.HandlerFunc(join.serveWitnessRemoval)},
@@ -274,8 +277,9 @@ func (p *peer) makeAPI(context.Context) error {
 			{Path: PastRevisionPath, Handler: pastRevisionServer{p.store.RevisionBefore}},
 			{Path: backup.Path, Handler: p.schedule},
 			{Path: backup.KeptPath, Handler: p.schedule},
-		},
+		}...),
 		SealedKeys:    []string{backup.ScheduleKey},
+		QueryMetrics:  queryMetrics,
 		EnablePlugins: p.API.EnablePlugins, DisablePlugins: p.API.DisablePlugins,
 		AdmissionFile: p.API.AdmissionFile, EncryptionFile: p.API.EncryptionFile, Audit: p.API.Audit,
 		MaxReads: p.API.MaxReads, MaxWrites: p.API.MaxWrites, RequestTimeout: p.API.RequestTimeout,

@@ -50,6 +50,8 @@ type worker struct {
 	forwarder  *apiForwarder
 	listener   net.Listener
 	isVerified atomic.Bool // the informers have had all pods of this node that the mesh has
+
+	monitorDefinitions []cache.SharedIndexInformer
 }
 
 // runWorker runs the worker that r describes until ctx ends.
@@ -115,7 +117,10 @@ func (w *worker) makeParts(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return w.makeNode(ctx, w.newKits)
+	if err := w.makeNode(ctx, w.newKits); err != nil {
+		return err
+	}
+	return w.makeMonitor(ctx)
 }
 
 // listParts returns all components in start order; they stop in reverse.
@@ -131,6 +136,7 @@ func (w *worker) listParts() []Part {
 	}
 	parts = append(parts, w.nodeParts()...)
 	parts = append(parts,
+		Part{Name: "monitors", Run: w.watchMonitorDefinitions},                  // whether their kinds exist
 		Part{Name: "uplink", Run: w.sayUplink},                                  // for the pod networks of the others
 		Part{Name: "ease", Run: keepHeapSmall(w.log, func() {}), Restart: true}, // after the start: what that took goes back to the system
 		Part{Name: "goodbye", Run: w.sayGoodbye},                                // while the full peers can still hear it

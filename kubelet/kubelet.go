@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -41,6 +43,7 @@ type Kubelet struct {
 	evictions    *evictionManager
 	volumeMeter  *volumeMeter
 	metrics      *kubeletMetrics
+	metricsPaths atomic.Pointer[http.ServeMux] // while the node API is served
 
 	podLister     listers.PodLister
 	serviceLister listers.ServiceLister

@@ -3,6 +3,7 @@ package kubelet
 import (
 	"context"
 	"fmt"
+	"net/http"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -72,5 +73,19 @@ func (k *Kubelet) serveNodeAPI(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	mux := http.NewServeMux()
+	s.MountMetrics(mux)
+	k.metricsPaths.Store(mux)
+	defer k.metricsPaths.Store(nil)
 	return s.Run(ctx)
+}
+
+// ServeMetrics serves the node API's /metrics and the paths below it to callers in this process,
+// without authorization; while the kubelet does not run, status 503.
+func (k *Kubelet) ServeMetrics(w http.ResponseWriter, r *http.Request) {
+	if mux := k.metricsPaths.Load(); mux != nil {
+		mux.ServeHTTP(w, r)
+		return
+	}
+	http.Error(w, "the kubelet does not run", http.StatusServiceUnavailable)
 }

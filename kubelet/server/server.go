@@ -170,11 +170,7 @@ func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /pods", s.servePods)
 	mux.HandleFunc("GET /pods/{$}", s.servePods)
-	mux.Handle("GET /metrics", s.metrics)
-	mux.Handle("GET /metrics/slis", metrics.NewSLIHandler())
-	mux.Handle("GET /metrics/probes", metrics.NewHandler(s.cfg.Probes))
-	mux.HandleFunc("GET /metrics/resource", s.serveResourceMetrics)
-	mux.HandleFunc("GET /metrics/cadvisor", s.serveCadvisor)
+	s.MountMetrics(mux)
 	mux.HandleFunc("GET /stats/summary", s.serveSummary)
 	mux.Handle("GET /logs/", http.StripPrefix("/logs", serveFiles(machineLogDir)))
 	mux.HandleFunc("POST /images", s.serveImageImport)
@@ -189,6 +185,15 @@ func (s *Server) Handler() http.Handler {
 	}
 	mux.HandleFunc("GET /healthz", ServeOK)
 	return RequireAuthorized(s.cfg.Authorize, mux)
+}
+
+// MountMetrics adds /metrics and the paths below it, without authorization.
+func (s *Server) MountMetrics(mux *http.ServeMux) {
+	mux.Handle("GET /metrics", s.metrics)
+	mux.Handle("GET /metrics/slis", metrics.NewSLIHandler())
+	mux.Handle("GET /metrics/probes", metrics.NewHandler(s.cfg.Probes))
+	mux.HandleFunc("GET /metrics/resource", s.serveResourceMetrics)
+	mux.HandleFunc("GET /metrics/cadvisor", s.serveCadvisor)
 }
 
 // ServeOK says that the component answers.

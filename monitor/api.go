@@ -1,0 +1,122 @@
+package monitor
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/prometheus/common/model"
+
+	"skein.dev/skein/api/history"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/monitor/query"
+	"skein.dev/skein/monitor/scrape"
+	"skein.dev/skein/monitor/store"
+)
+
+// API answers on a full peer for all machines. It serves [query.Paths], and is safe for concurrent use.
+type API struct {
+	http.Handler
+	mesh *history.Mesh
+	own  *query.Engine // for the daemon's queries, which do not wait for those of users
+}
+
+// NewAPI returns the API. authorize returns why the sender of a request may not see the series of a
+// namespace, or those of all if that is empty.
+func NewAPI(mesh *history.Mesh, authorize func(r *http.Request, namespace string) error) *API {
+	a := &API{mesh: mesh, own: query.NewEngine(mesh)}
+	a.Handler = query.NewAPI(query.APIConfig{Engine: query.NewEngine(mesh), Authorize: authorize, More: map[string]query.Endpoint{
+		"metadata": a.answerMetadata, "targets": a.answerTargets,
+	}})
+	return a
+}
+
+// Sample is the value of a series at one time.
+type Sample struct {
+	Labels map[string]string
+	Value  float64
+}
+
+// Query evaluates PromQL as of now over the series of a namespace; empty: over all. A scalar is one
+// sample without labels. Machines that do not answer are no error.
+func (a *API) Query(ctx context.Context, namespace, expr string) ([]Sample, error) {
+	found, err := a.own.Instant(ctx, namespace, expr, time.Now())
+	var samples []Sample
+	for _, s := range found {
+		samples = append(samples, Sample{s.Metric.Map(), s.F})
+	}
+	return samples, err
+}
+
+// gatherJSON puts a question to all machines, calls take with one answer at a time, and returns
+// warnings about those that are missing.
+func gatherJSON[T any](ctx context.Context, mesh *history.Mesh, path string, question any, take func(member.Peer, T)) (warnings []string) {
+	const maxAnswer, wait = 2 << 20, 5 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	body, _ := json.Marshal(question) // of texts
+	var mu sync.Mutex
+	for _, f := range mesh.Gather(ctx, path, body, func(from member.Peer, r io.Reader) error {
+		text, err := io.ReadAll(io.LimitReader(r, maxAnswer))
+		if err != nil {
+			return err
+		}
+		mu.Lock() // decoded it may be many times as large
+		defer mu.Unlock()
+		var answer T
+		if err := json.Unmarshal(text, &answer); err != nil {
+			return fmt.Errorf("read answer: %w", err)
+		}
+		take(from, answer)
+		return nil
+	}) {
+		warnings = append(warnings, fmt.Sprintf("no answer from %s: %v", f.Machine, f.Err))
+	}
+	return warnings
+}
+
+// maxListed bounds the targets, and the metrics with metadata, that are taken from workers.
+const maxListed = 20_000
+
+func (a *API) answerTargets(ctx context.Context, r query.Request) (query.Reply, error) {
+	active := []scrape.TargetStatus{}
+	warnings := gatherJSON(ctx, a.mesh, scrape.StatusPath, scrape.Question{Namespace: r.Namespace}, func(from member.Peer, s scrape.Status) {
+		for _, t := range s.Targets {
+			isCredible := t.Labels[store.NodeLabel] == string(from.Name) && (!from.Worker || len(active) < maxListed)
+			if isCredible && r.Form.Get("state") != "dropped" && cmp.Or(r.Form.Get("scrapePool"), t.ScrapePool) == t.ScrapePool {
+				active = append(active, t)
+			}
+		}
+	})
+	slices.SortFunc(active, func(a, b scrape.TargetStatus) int {
+		return cmp.Or(cmp.Compare(a.ScrapePool, b.ScrapePool), cmp.Compare(a.Labels["instance"], b.Labels["instance"]))
+	})
+	return query.Reply{Data: map[string]any{"activeTargets": active, "droppedTargets": []any{}}, Warnings: warnings}, nil
+}
+
+// answerMetadata gives one description of each metric: a full peer's if there is one.
+func (a *API) answerMetadata(ctx context.Context, r query.Request) (query.Reply, error) {
+	found := map[string][]scrape.Metadata{}
+	warnings := gatherJSON(ctx, a.mesh, scrape.StatusPath, scrape.Question{Namespace: r.Namespace, Metadata: true}, func(from member.Peer, s scrape.Status) {
+		for name, m := range s.Metadata {
+			if cmp.Or(r.Form.Get("metric"), name) == name && (!from.Worker || found[name] == nil && len(found) < maxListed) {
+				m.Type = cmp.Or(m.Type, model.MetricTypeUnknown)
+				found[name] = []scrape.Metadata{m}
+			}
+		}
+	})
+	if limit, err := strconv.Atoi(r.Form.Get("limit")); err == nil && limit > 0 && limit < len(found) {
+		for _, name := range slices.Sorted(maps.Keys(found))[limit:] {
+			delete(found, name)
+		}
+	}
+	return query.Reply{Data: found, Warnings: warnings}, nil
+}

@@ -1,0 +1,183 @@
+package scrape
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
+	"github.com/prometheus/prometheus/model/labels"
+	corev1 "k8s.io/api/core/v1"
+	klabels "k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"skein.dev/skein/monitor/operator"
+	"skein.dev/skein/monitor/store"
+)
+
+const (
+	annotationPrefix = "prometheus.io/"
+	metaPrefix       = "__meta_kubernetes_"
+	maxMetaBytes     = 64 << 10
+)
+
+// podTarget is a port of a pod that is to be scraped.
+type podTarget struct {
+	target
+	pod corev1.ObjectReference
+}
+
+// plan says which pods are scraped, and what their owners and those of monitors must be told.
+type plan struct {
+	targets map[string]podTarget // a target that differs in anything has another key
+	remarks []operator.Remark
+	perPod  int // targets of the pod that is being planned
+}
+
+// planTargets decides what is scraped of a node's pods. services returns those of a namespace.
+func planTargets(pods []*corev1.Pod, monitors []*monitor, services func(namespace string) []*corev1.Service) plan {
+	p := plan{targets: map[string]podTarget{}}
+	monitors = slices.DeleteFunc(slices.Clone(monitors), func(m *monitor) bool {
+		if m.err != nil {
+			p.remark(m.ref, "it is not used: "+m.err.Error())
+		}
+		return m.err != nil
+	})
+	for _, pod := range pods {
+		if pod.Status.Phase != corev1.PodRunning || pod.Status.PodIP == "" {
+			continue
+		}
+		p.perPod = 0
+		p.addAnnotated(pod)
+		for _, m := range monitors {
+			if m.ref.Kind == "PodMonitor" {
+				if m.selects(pod) {
+					p.addMonitored(pod, m, nil)
+				}
+				continue
+			}
+			for _, s := range services(pod.Namespace) {
+				if m.selects(s) && len(s.Spec.Selector) > 0 && klabels.SelectorFromValidatedSet(s.Spec.Selector).Matches(klabels.Set(pod.Labels)) {
+					p.addMonitored(pod, m, s)
+				}
+			}
+		}
+	}
+	return p
+}
+
+func (p *plan) remark(about corev1.ObjectReference, text string) {
+	p.remarks = append(p.remarks, operator.Remark{About: about, Text: text})
+}
+
+func referToPod(pod *corev1.Pod) corev1.ObjectReference {
+	return corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID}
+}
+
+// addAnnotated plans what a pod's annotations ask for, as the job kubernetes-pods of Prometheus's chart does.
+func (p *plan) addAnnotated(pod *corev1.Pod) {
+	read := func(name string) string { return pod.Annotations[annotationPrefix+name] }
+	if read("scrape") != "true" {
+		return
+	}
+	e := endpoint{Path: read("path"), Scheme: read("scheme"), Params: url.Values{}}
+	for key, value := range pod.Annotations {
+		if name, ok := strings.CutPrefix(key, annotationPrefix+"param_"); ok {
+			e.Params[name] = []string{value}
+		}
+	}
+	ports := listPorts(pod)
+	if read("port") != "" {
+		ports = findPorts(pod, intstr.Parse(read("port")))
+	}
+	if len(ports) == 0 {
+		p.remark(referToPod(pod), "it is not scraped: name a port in the annotation prometheus.io/port")
+	}
+	for _, port := range ports {
+		b := labels.NewBuilder(labels.EmptyLabels())
+		copyLabels(b, "", pod.Labels)
+		if err := p.addTarget(pod, port, &e, b.Set("job", "kubernetes-pods"), target{pool: "kubernetes-pods"}); err != nil {
+			p.remark(referToPod(pod), "it is not scraped: "+err.Error())
+		}
+	}
+}
+
+// addMonitored plans what a monitor asks for of a pod; s is the Service by which it selects it, if any.
+func (p *plan) addMonitored(pod *corev1.Pod, m *monitor, s *corev1.Service) {
+	if pod.Namespace != m.ref.Namespace && !operator.IsClusterWide(m.ref.Namespace) {
+		p.remark(m.ref, "only monitors in kube-system and monitoring may select pods of other namespaces")
+		return
+	}
+	for _, text := range m.remarks {
+		p.remark(m.ref, text)
+	}
+	for i := range m.Endpoints {
+		e := &m.Endpoints[i]
+		for _, port := range e.choosePorts(pod, s) {
+			b := describePod(pod, port)
+			b.Set("endpoint", cmp.Or(port.servicePort, port.name, strconv.Itoa(int(port.number))))
+			if s == nil {
+				b.Set("job", cmp.Or(pod.Labels[m.JobLabel], m.ref.Namespace+"/"+m.ref.Name))
+			} else {
+				describeObject(b, "service_", s)
+				b.Set("job", cmp.Or(s.Labels[m.JobLabel], s.Name)).Set("service", s.Name).Set(metaPrefix+"endpoint_port_name", port.servicePort)
+				for _, name := range m.TargetLabels {
+					copyLabels(b, "", map[string]string{name: s.Labels[name]})
+				}
+			}
+			for _, name := range m.PodTargetLabels {
+				copyLabels(b, "", map[string]string{name: pod.Labels[name]})
+			}
+			pool := fmt.Sprintf("%s/%s/%s/%d", strings.ToLower(m.ref.Kind[:1])+m.ref.Kind[1:], m.ref.Namespace, m.ref.Name, i)
+			if err := p.addTarget(pod, port, e, b, target{pool: pool, maxSeries: m.SampleLimit, version: m.version}); err != nil {
+				p.remark(m.ref, "a pod is not scraped: "+err.Error())
+			}
+		}
+	}
+}
+
+// addTarget completes t by the endpoint and by the labels in b, after their relabeling.
+func (p *plan) addTarget(pod *corev1.Pod, port podPort, e *endpoint, b *labels.Builder, t target) error {
+	pin := func() { b.Set("namespace", pod.Namespace).Set("pod", pod.Name).Set(store.NodeLabel, pod.Spec.NodeName) }
+	pin()
+	b.Set("container", port.container).Set(model.AddressLabel, net.JoinHostPort(pod.Status.PodIP, strconv.Itoa(int(port.number))))
+	b.Set(model.SchemeLabel, strings.ToLower(cmp.Or(e.Scheme, "http"))).Set(model.MetricsPathLabel, cmp.Or(e.Path, "/metrics"))
+	if !applyRelabelings(b, e.ofTargets, maxMetaBytes) {
+		return nil
+	}
+	at := url.URL{Scheme: b.Get(model.SchemeLabel), Host: b.Get(model.AddressLabel), Path: b.Get(model.MetricsPathLabel)}
+	host, number, _ := net.SplitHostPort(at.Host)
+	if _, err := strconv.ParseUint(number, 10, 16); err != nil || host != pod.Status.PodIP || at.Scheme != "http" && at.Scheme != "https" {
+		return errors.New("only a port of the pod's own address can be, by http or https")
+	}
+	params := url.Values{}
+	maps.Copy(params, e.Params)
+	b.Set("instance", cmp.Or(b.Get("instance"), at.Host)).Range(func(l labels.Label) {
+		if name, ok := strings.CutPrefix(l.Name, model.ParamLabelPrefix); ok {
+			params.Set(name, l.Value)
+		}
+		if strings.HasPrefix(l.Name, model.ReservedLabelPrefix) {
+			b.Del(l.Name)
+		}
+	})
+	pin()
+	at.RawQuery = params.Encode()
+	t.url, t.labels, t.pinned, t.honorLabels, t.relabelings = at.String(), b.Labels(), []string{"namespace", "pod", store.NodeLabel}, e.HonorLabels, e.ofSeries
+	t.interval = max(minInterval, cmp.Or(time.Duration(e.Interval), DefaultInterval))
+	t.timeout = min(maxTimeout, t.interval, cmp.Or(time.Duration(e.ScrapeTimeout), defaultTimeout))
+	if t.labels.ByteSize() > store.MaxLabelBytes/2 || len(t.url) > store.MaxLabelBytes {
+		return errors.New("its labels or its URL are too long")
+	}
+	if p.perPod++; p.perPod > maxPerPod {
+		return fmt.Errorf("it has %d targets already", maxPerPod)
+	}
+	p.targets[fmt.Sprint(pod.UID, t.pool, t.version, t.url, t.labels)] = podTarget{t, referToPod(pod)}
+	return nil
+}
