@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/monitor/query"
+	"skein.dev/skein/monitor/rules"
 	"skein.dev/skein/monitor/scrape"
 	"skein.dev/skein/monitor/store"
 )
@@ -34,7 +36,7 @@ type API struct {
 func NewAPI(mesh *history.Mesh, authorize func(r *http.Request, namespace string) error) *API {
 	a := &API{mesh: mesh, own: query.NewEngine(mesh)}
 	a.Handler = query.NewAPI(query.APIConfig{Engine: query.NewEngine(mesh), Authorize: authorize, More: map[string]query.Endpoint{
-		"metadata": a.answerMetadata, "targets": a.answerTargets,
+		"metadata": a.answerMetadata, "targets": a.answerTargets, "rules": a.answerRules, "alerts": a.answerAlerts,
 	}})
 	return a
 }
@@ -59,13 +61,17 @@ func (a *API) Query(ctx context.Context, namespace, expr string) ([]Sample, erro
 // gatherJSON puts a question to all machines, calls take with one answer at a time, and returns
 // warnings about those that are missing.
 func gatherJSON[T any](ctx context.Context, mesh *history.Mesh, path string, question any, take func(member.Peer, T)) (warnings []string) {
-	const maxAnswer, wait = 2 << 20, 5 * time.Second
+	const wait = 5 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	body, _ := json.Marshal(question) // of texts
 	var mu sync.Mutex
 	for _, f := range mesh.Gather(ctx, path, body, func(from member.Peer, r io.Reader) error {
-		text, err := io.ReadAll(io.LimitReader(r, maxAnswer))
+		limit := int64(16 << 20)
+		if from.Worker {
+			limit = 1 << 20
+		}
+		text, err := io.ReadAll(io.LimitReader(r, limit))
 		if err != nil {
 			return err
 		}
@@ -119,4 +125,37 @@ func (a *API) answerMetadata(ctx context.Context, r query.Request) (query.Reply,
 		}
 	}
 	return query.Reply{Data: found, Warnings: warnings}, nil
+}
+
+// gatherRules returns the groups that the request may see, from whichever full peer evaluates them.
+func (a *API) gatherRules(ctx context.Context, r query.Request) (groups []rules.GroupStatus, warnings []string) {
+	groups = []rules.GroupStatus{}
+	warnings = gatherJSON(ctx, a.mesh, rules.StatusPath, r.Namespace, func(from member.Peer, its []rules.GroupStatus) {
+		if !from.Worker {
+			groups = append(groups, its...)
+		}
+	})
+	slices.SortFunc(groups, func(a, b rules.GroupStatus) int {
+		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Name, b.Name))
+	})
+	return groups, warnings
+}
+
+func (a *API) answerRules(ctx context.Context, r query.Request) (query.Reply, error) {
+	groups, warnings := a.gatherRules(ctx, r)
+	for i := range groups { // the parameter is "alert" or "record"
+		groups[i].Rules = slices.DeleteFunc(groups[i].Rules, func(s rules.RuleStatus) bool { return !strings.HasPrefix(s.Type, r.Form.Get("type")) })
+	}
+	return query.Reply{Data: map[string]any{"groups": groups}, Warnings: warnings}, nil
+}
+
+func (a *API) answerAlerts(ctx context.Context, r query.Request) (query.Reply, error) {
+	groups, warnings := a.gatherRules(ctx, r)
+	alerts := []rules.AlertStatus{}
+	for _, g := range groups {
+		for _, rule := range g.Rules {
+			alerts = append(alerts, rule.Alerts...)
+		}
+	}
+	return query.Reply{Data: map[string]any{"alerts": alerts}, Warnings: warnings}, nil
 }

@@ -8,14 +8,19 @@ package monitor
 
 import (
 	"context"
+	"fmt"
 	"net/http"
-	"sync"
+	"runtime/debug"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/monitor/operator"
+	"skein.dev/skein/monitor/query"
+	"skein.dev/skein/monitor/rules"
 	"skein.dev/skein/monitor/scrape"
 	"skein.dev/skein/monitor/store"
 )
@@ -25,7 +30,7 @@ type Config struct {
 	Kit      component.Kit
 	Operator operator.Access
 	Parts    Parts
-	// Mesh is nil on a worker, which keeps no copies.
+	// Mesh is nil on a worker, which keeps no copies and evaluates no rules.
 	Mesh *history.Mesh
 	// Dir gets the blocks. DataDir is that of the daemon, whose file system is measured.
 	Dir, DataDir string
@@ -38,6 +43,7 @@ type Recorder struct {
 	mesh    *history.Mesh
 	store   *store.Store
 	scraper *scrape.Scraper
+	rules   *rules.Evaluator // nil on a worker
 }
 
 // NewRecorder requests the informers of pods, Services and Nodes.
@@ -50,6 +56,9 @@ func NewRecorder(c Config) (*Recorder, error) {
 		}
 	}
 	r := &Recorder{mesh: c.Mesh, store: store.New(sc)}
+	if c.Mesh != nil {
+		r.rules = rules.New(rules.Config{Kit: c.Kit, Operator: c.Operator, Engine: query.NewEngine(c.Mesh), Store: r.store, IsChosen: r.evaluatesRules})
+	}
 	var err error
 	r.scraper, err = scrape.New(scrape.Config{
 		Kit: c.Kit, Store: r.store, Operator: c.Operator, Sources: c.Parts.listSources(), DataDir: c.DataDir, MaxSeries: c.MaxSeries,
@@ -57,22 +66,45 @@ func NewRecorder(c Config) (*Recorder, error) {
 	return r, err
 }
 
+// evaluatesRules reports whether this is the first full peer by name that records and answers. Not a
+// role of the store: alerts are wanted most when there is no quorum. While peers disagree, two evaluate.
+func (r *Recorder) evaluatesRules() bool {
+	for _, p := range r.mesh.View.Peers() {
+		if !p.Worker && r.mesh.HasNode(p.Name) && (p.State == member.Alive || p.State == member.Suspect) {
+			return p.Name == r.mesh.Self
+		}
+	}
+	return false
+}
+
 // Mount adds to the node API the paths at which full peers ask.
 func (r *Recorder) Mount(nodeAPI *http.ServeMux) {
 	nodeAPI.HandleFunc(store.SelectPath, r.store.ServeSelect)
 	nodeAPI.HandleFunc(store.CopyPath, r.store.ServeCopy)
 	nodeAPI.HandleFunc(scrape.StatusPath, r.scraper.ServeStatus)
+	if r.rules != nil {
+		nodeAPI.HandleFunc(rules.StatusPath, r.rules.ServeStatus)
+	}
 }
 
 // Run records until ctx ends, and then writes what is in memory.
 func (r *Recorder) Run(ctx context.Context) error {
-	var running sync.WaitGroup
-	defer running.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	running.Go(func() { r.store.Run(ctx) })
-	if r.mesh != nil {
-		running.Go(func() { r.mesh.Copy(ctx, store.CopyPath, r.store) })
+	group, ctx := errgroup.WithContext(ctx)
+	start := func(run func(context.Context) error) {
+		group.Go(func() (err error) {
+			defer func() { // the daemon restarts a part that fails; a panic in this goroutine would end it
+				if v := recover(); v != nil {
+					err = fmt.Errorf("panic: %v\n%s", v, debug.Stack())
+				}
+			}()
+			return run(ctx)
+		})
 	}
-	return r.scraper.Run(ctx)
+	start(r.scraper.Run)
+	start(func(ctx context.Context) error { r.store.Run(ctx); return nil })
+	if r.mesh != nil {
+		start(r.rules.Run)
+		start(func(ctx context.Context) error { r.mesh.Copy(ctx, store.CopyPath, r.store); return nil })
+	}
+	return group.Wait()
 }

@@ -134,11 +134,8 @@ func componentAccess() (a Access) {
 		newRule("", resourceNames("pods", "namespaces"), readVerbs()...),
 		newRule("networking.k8s.io", resourceNames("networkpolicies"), readVerbs()...),
 		record)
-	monitors := newRule("monitoring.coreos.com", resourceNames("servicemonitors", "podmonitors"), readVerbs()...)
-	role("system:skein-monitor", userSubject("system:skein-monitor"),
-		newRule("", resourceNames("pods", "services", "nodes"), readVerbs()...), monitors, record)
-	definitionsOfMonitors := newRule("apiextensions.k8s.io", resourceNames("customresourcedefinitions"), readVerbs()...)
-	definitionsOfMonitors.ResourceNames = []string{"servicemonitors.monitoring.coreos.com", "podmonitors.monitoring.coreos.com"}
+	role(monitorUser, userSubject(monitorUser), append(listMonitorRules(), record)...)
+	a.allowReceivers()
 	// What lists at an old resource version show, users may read anyway.
 	role("system:skein-past-revision", []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: "system:authenticated"}},
 		rbacv1.PolicyRule{NonResourceURLs: []string{"/mesh/v1/past-revision"}, Verbs: []string{"get"}})
@@ -147,7 +144,7 @@ func componentAccess() (a Access) {
 		newRule("", resourceNames("nodes", "namespaces"), readVerbs()...),
 		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),
 		newRule("networking.k8s.io", resourceNames("servicecidrs", "networkpolicies"), readVerbs()...),
-		monitors, definitionsOfMonitors,
+		readMonitors(), readDefinitionsOfMonitors(),
 		rbacv1.PolicyRule{NonResourceURLs: []string{status.Path}, Verbs: []string{"get"}})
 	names := newRule("", resourceNames("configmaps"), readVerbs()...)
 	names.ResourceNames = []string{"coredns"} // users' own names and resolvers

@@ -131,7 +131,10 @@ func writeError(w http.ResponseWriter, status int, kind string, err error) {
 func writeReply(w http.ResponseWriter, reply Reply) {
 	out := bufio.NewWriter(w)
 	encode := func(before string, v any) {
-		text, _ := json.Marshal(v) // of texts, and of numbers that encode themselves as texts
+		text, err := json.Marshal(v)
+		if err != nil { // a time that RFC 3339 cannot write
+			text = []byte("null")
+		}
 		_, _ = out.WriteString(before)
 		_, _ = out.Write(text)
 	}

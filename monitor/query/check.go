@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp/syntax"
 	"strings"
 	"time"
 
@@ -25,6 +26,40 @@ func Check(expr string, over time.Duration) error {
 	}
 	if countSteps(parsed, over.Seconds()) > maxSubquerySteps {
 		return fmt.Errorf("a subquery has more than %d steps", maxSubquerySteps)
+	}
+	return checkReplacements(parsed)
+}
+
+// checkReplacements checks the regular expressions of label_replace, which runs over all series without a break.
+func checkReplacements(node parser.Node) (err error) {
+	if call, ok := node.(*parser.Call); ok && call.Func.Name == "label_replace" {
+		parser.Inspect(call.Args[4], func(n parser.Node, _ []parser.Node) error {
+			if text, ok := n.(*parser.StringLiteral); ok {
+				err = CheckRegex(text.Val)
+			}
+			return nil
+		})
+	}
+	for child := range parser.ChildrenIter(node) {
+		err = cmp.Or(err, checkReplacements(child))
+	}
+	return err
+}
+
+// CheckRegex refuses a regular expression that is wrong, or whose program is large: matching takes
+// time by its size.
+func CheckRegex(text string) error {
+	const maxInstructions = 2000
+	tooLarge := errors.New("a regular expression is too large")
+	if len(text) > maxInstructions {
+		return tooLarge
+	}
+	parsed, err := syntax.Parse(text, syntax.Perl)
+	if err != nil {
+		return err
+	}
+	if program, err := syntax.Compile(parsed.Simplify()); err != nil || len(program.Inst) > maxInstructions {
+		return tooLarge
 	}
 	return nil
 }

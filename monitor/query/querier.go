@@ -43,7 +43,8 @@ func (q *querier) Select(ctx context.Context, _ bool, hints *storage.SelectHints
 		sel.MinTime, sel.MaxTime, sel.NoSamples = hints.Start, hints.End, hints.Func == labelsOnly
 	}
 	if q.Namespace != "" {
-		sel.Matchers = append(sel.Matchers, labels.MustNewMatcher(labels.MatchEqual, "namespace", q.Namespace))
+		// First, so that the time which the others take tells nothing of other namespaces.
+		sel.Matchers = slices.Insert(sel.Matchers, 0, labels.MustNewMatcher(labels.MatchEqual, "namespace", q.Namespace))
 	}
 	set := &seriesSet{selector: sel, fetch: func() { q.fetchPending(ctx) }}
 	q.pending = append(q.pending, set)

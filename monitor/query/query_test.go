@@ -135,14 +135,15 @@ func TestBadCallsAreRefusedWithTheirReason(t *testing.T) {
 		doubling = `label_replace(` + doubling + `, "node", "$1$1", "node", "(.*)")`
 	}
 	for call, want := range map[string]string{
-		"/prometheus/namespaces/secret/api/v1/labels?":                                       "403 forbidden",
-		"/api/v1/query?query=sum(":                                                           "400 bad_data",
-		"/api/v1/query?query=1&time=noon":                                                    "400 bad_data",
-		"/api/v1/query?query=" + doubling:                                                    "400 bad_data",
-		"/api/v1/query_range?query=1&start=0&end=1000000&step=1":                             "400 bad_data",
-		"/api/v1/query_range?query=1&start=0&end=1&step=0.00001":                             "400 bad_data",
-		"/api/v1/query_range?query=1&start=2&end=1&step=1":                                   "400 bad_data",
-		"/api/v1/series?":                                                                    "400 bad_data",
+		"/prometheus/namespaces/secret/api/v1/labels?":                                      "403 forbidden",
+		"/api/v1/query?query=sum(":                                                          "400 bad_data",
+		"/api/v1/query?query=1&time=noon":                                                   "400 bad_data",
+		"/api/v1/query?query=" + doubling:                                                   "400 bad_data",
+		"/api/v1/query_range?query=1&start=0&end=1000000&step=1":                            "400 bad_data",
+		"/api/v1/query_range?query=1&start=0&end=1&step=0.00001":                            "400 bad_data",
+		"/api/v1/query_range?query=1&start=2&end=1&step=1":                                  "400 bad_data",
+		`/api/v1/query?query=label_replace(hits, "a", "b", "node", ("a{999}b{999}c{999}"))`: "400 bad_data",
+		"/api/v1/series?": "400 bad_data",
 		"/api/v1/query?query=hits + on() hits&time=1060":                                     "422 execution",
 		"/api/v1/query?query=max_over_time(vector(1)[2d:1ms])":                               "400 bad_data",
 		"/api/v1/query_range?query=max_over_time(hits[1s:1ms])&start=0&end=1000000&step=100": "400 bad_data",

@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp/syntax"
 	"slices"
 	"strings"
 
 	"github.com/prometheus/common/model"
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/model/relabel"
+
+	"skein.dev/skein/monitor/query"
 )
 
 // relabeling is prometheus-operator's RelabelConfig.
@@ -26,10 +27,9 @@ type relabeling struct {
 
 // Whoever may edit a namespace writes relabelings, and the daemon runs them.
 const (
-	maxRelabelings  = 32
-	maxParts        = 8 // source labels, and groups in a replacement
-	maxText         = 256
-	maxInstructions = 5000 // of a compiled regular expression
+	maxRelabelings = 32
+	maxParts       = 8 // source labels, and groups in a replacement
+	maxText        = 256
 )
 
 func compileRelabelings(all []relabeling) ([]*relabel.Config, error) {
@@ -62,7 +62,7 @@ func (r *relabeling) compile() (*relabel.Config, error) {
 		return nil, errors.New("it has too many parts, or too long ones")
 	}
 	if r.Regex != "" {
-		err := checkRegexSize(r.Regex)
+		err := query.CheckRegex(r.Regex)
 		if err == nil {
 			c.Regex, err = relabel.NewRegexp(r.Regex)
 		}
@@ -71,21 +71,6 @@ func (r *relabeling) compile() (*relabel.Config, error) {
 		}
 	}
 	return &c, c.Validate(model.UTF8Validation)
-}
-
-func checkRegexSize(text string) error {
-	tooLarge := errors.New("its regex is too large")
-	if len(text) > maxInstructions {
-		return tooLarge
-	}
-	parsed, err := syntax.Parse(text, syntax.Perl)
-	if err != nil {
-		return err
-	}
-	if program, err := syntax.Compile(parsed.Simplify()); err != nil || len(program.Inst) > maxInstructions {
-		return tooLarge
-	}
-	return nil
 }
 
 // applyRelabelings reports whether the labels are kept. Those that grow beyond maxBytes are not:

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"compress/flate"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -84,7 +85,7 @@ type blockReader struct {
 
 // selectSeries calls yield with what sel asks for of a block, until that returns false. The error
 // is about what could not be read; all else has been yielded.
-func (r *blockReader) selectSeries(b history.Block, sel *Selector, yield func(Found) bool) error {
+func (r *blockReader) selectSeries(ctx context.Context, b history.Block, sel *Selector, yield func(Found) bool) error {
 	file, err := os.Open(b.Path)
 	if err != nil {
 		return err
@@ -118,7 +119,10 @@ func (r *blockReader) selectSeries(b history.Block, sel *Selector, yield func(Fo
 		if name == "" || first <= name && name <= last {
 			packed, err := readChecked(offset, length, sum)
 			if err == nil {
-				goOn, err = r.selectInPage(packed, b.MinTime, sel, yield)
+				err = r.inflatePage(packed)
+			}
+			if err == nil {
+				goOn, err = r.selectInPage(ctx, b.MinTime, sel, yield)
 			}
 			if err != nil {
 				damage = fmt.Errorf("read page at %d: %w", offset, err)
@@ -129,16 +133,21 @@ func (r *blockReader) selectSeries(b history.Block, sel *Selector, yield func(Fo
 	return cmp.Or(damage, index.err)
 }
 
-func (r *blockReader) selectInPage(packed []byte, baseTime int64, sel *Selector, yield func(Found) bool) (goOn bool, err error) {
+func (r *blockReader) inflatePage(packed []byte) error {
 	if used, ok := r.inflate.(flate.Resetter); !ok || used.Reset(bytes.NewReader(packed), nil) != nil {
 		r.inflate = flate.NewReader(bytes.NewReader(packed))
 	}
 	r.page.Reset()
-	if _, err := r.page.ReadFrom(io.LimitReader(r.inflate, maxPageSize)); err != nil {
-		return true, err
-	}
+	_, err := r.page.ReadFrom(io.LimitReader(r.inflate, maxPageSize))
+	return err
+}
+
+func (r *blockReader) selectInPage(ctx context.Context, baseTime int64, sel *Selector, yield func(Found) bool) (goOn bool, err error) {
 	d := decoder{rest: r.page.String()}
 	for d.hasMore() {
+		if ctx.Err() != nil {
+			return false, nil //nolint:nilerr // nothing is damaged
+		}
 		f := Found{Labels: d.readLabels()}
 		matches := sel.Matches(f.Labels)
 		for range d.readCount() {

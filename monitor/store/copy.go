@@ -162,12 +162,14 @@ func (s *Store) Receive(source member.Name, answer []byte) (more bool, err error
 	c.commits++
 	var id uint64
 	var t int64
+	var isFull bool
 	for d.hasMore() {
 		id += d.readUint()
 		if d.readUint() != 0 {
 			ls := d.readLabels()
 			delete(c.byID, id)
-			if d.err == nil && (isTrusted || ls.Get(NodeLabel) == string(source)) && c.size < maxSize && len(c.byID) < maxSize/seriesOverhead {
+			hasRoom := (c.size < maxSize/3*2 || c.byLabels[ls] != nil) && len(c.byID) < maxSize/seriesOverhead // a third is for samples to come
+			if isFull = isFull || !hasRoom; hasRoom && d.err == nil && (isTrusted || ls.Get(NodeLabel) == string(source)) {
 				c.byID[id] = c.insertLocked(&Series{labels: ls})
 			}
 		}
@@ -185,7 +187,7 @@ func (s *Store) Receive(source member.Name, answer []byte) (more bool, err error
 		return false, d.err
 	}
 	c.cursor, c.receivedAt = next, time.Now()
-	if c.size >= maxSize {
+	if isFull || c.size >= maxSize {
 		return false, errors.New("it records more than a copy may hold")
 	}
 	return more, nil

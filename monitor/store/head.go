@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"errors"
 	"math"
 	"slices"
@@ -189,24 +190,30 @@ func (h *head) findOldestTimeLocked(commit uint64) int64 {
 	}
 }
 
-// selectSeries returns copies of the chunks that sel asks for.
-func (h *head) selectSeries(sel *Selector) []Found {
+// selectSeries calls yield with copies of the chunks that sel asks for, and reports whether it has
+// come to the end. It matches without the lock: a regular expression may take long.
+func (h *head) selectSeries(ctx context.Context, sel *Selector, yield func(Found) bool) bool {
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	var found []Found
-	for _, s := range h.series {
+	all := h.series // what is in it is never overwritten
+	h.mu.Unlock()
+	for _, s := range all {
+		if ctx.Err() != nil {
+			return false
+		}
 		if !sel.Matches(s.labels) {
 			continue
 		}
 		f := Found{Labels: s.labels}
+		h.mu.Lock()
 		for _, c := range s.chunks {
 			if sel.overlaps(c.minTime, c.maxTime) {
 				f.Chunks = append(f.Chunks, slices.Clone(c.xor.Bytes()))
 			}
 		}
-		if len(f.Chunks) > 0 {
-			found = append(found, f)
+		h.mu.Unlock()
+		if len(f.Chunks) > 0 && !yield(f) {
+			return false
 		}
 	}
-	return found
+	return true
 }

@@ -10,7 +10,6 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/prometheus/prometheus/model/labels"
@@ -71,7 +70,7 @@ type Found struct {
 // of it, until that returns false.
 func (s *Store) selectSeries(ctx context.Context, sel *Selector, yield func(Found) bool) {
 	for _, h := range s.listHeads() { // first: what leaves a head meanwhile is in a block by then
-		if slices.ContainsFunc(h.selectSeries(sel), func(f Found) bool { return !yield(f) }) {
+		if !h.selectSeries(ctx, sel, yield) {
 			return
 		}
 	}
@@ -82,7 +81,7 @@ func (s *Store) selectSeries(ctx context.Context, sel *Selector, yield func(Foun
 	var reader blockReader
 	goOn := true
 	for _, b := range dir.List(sel.MinTime, sel.MaxTime) {
-		err := reader.selectSeries(b, sel, func(f Found) bool { goOn = yield(f); return goOn })
+		err := reader.selectSeries(ctx, b, sel, func(f Found) bool { goOn = yield(f); return goOn })
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && s.noteDamage(b.Path) {
 			s.cfg.Log.WarnContext(ctx, "a part of the recorded metrics cannot be read", "file", b.Path, "err", err)
 		}

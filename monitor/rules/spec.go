@@ -1,0 +1,155 @@
+package rules
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/common/model"
+	"github.com/prometheus/prometheus/promql"
+	"github.com/prometheus/prometheus/template"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"skein.dev/skein/monitor/operator"
+	"skein.dev/skein/monitor/query"
+)
+
+const (
+	defaultInterval, minInterval = 30 * time.Second, 10 * time.Second
+	// Outside the cluster-wide namespaces a rule has so many labels and annotations, of so many bytes each.
+	maxTexts, maxText = 16, 2 << 10
+)
+
+// object is a PrometheusRule, ready for use.
+type object struct {
+	ref     corev1.ObjectReference
+	groups  []group
+	remarks []string // what is not carried out
+}
+
+// group is prometheus-operator's RuleGroup.
+type group struct {
+	Name        string            `json:"name"`
+	Interval    model.Duration    `json:"interval"`
+	QueryOffset model.Duration    `json:"query_offset"`
+	Limit       int               `json:"limit"`
+	Labels      map[string]string `json:"labels"`
+	Rules       []rule            `json:"rules"`
+}
+
+// rule is its Rule. Either Record or Alert is set.
+type rule struct {
+	Record        string             `json:"record"`
+	Alert         string             `json:"alert"`
+	Expr          intstr.IntOrString `json:"expr"`
+	For           model.Duration     `json:"for"`
+	KeepFiringFor model.Duration     `json:"keep_firing_for"`
+	Labels        map[string]string  `json:"labels"`
+	Annotations   map[string]string  `json:"annotations"`
+
+	key string // the same as long as it makes the same series
+}
+
+func (g *group) interval() time.Duration {
+	return max(minInterval, cmp.Or(time.Duration(g.Interval), defaultInterval))
+}
+
+// readObject returns the rules of an object that can be evaluated.
+func readObject(u *unstructured.Unstructured) *object {
+	o := &object{ref: operator.ReferTo(u)}
+	var spec struct{ Groups []group }
+	text, err := json.Marshal(u.Object["spec"])
+	if err = cmp.Or(err, json.Unmarshal(text, &spec)); err != nil {
+		o.remarks = append(o.remarks, "it is not used: "+err.Error())
+		return o
+	}
+	seen := map[string]int{}
+	for _, g := range spec.Groups {
+		if g.Interval != 0 && time.Duration(g.Interval) < minInterval {
+			o.remarks = append(o.remarks, fmt.Sprintf("an interval is %s at least", minInterval))
+		}
+		all := g.Rules
+		g.Rules = nil
+		for _, r := range all {
+			own := r.Labels
+			r.Labels = map[string]string{}
+			maps.Copy(r.Labels, g.Labels)
+			maps.Copy(r.Labels, own)
+			r.key = fmt.Sprintf("%q", []any{o.ref.Name, g.Name, r.Record, r.Alert, r.Expr.String(), r.Labels})
+			seen[r.key]++
+			r.key += fmt.Sprint(seen[r.key])
+			if err := r.check(o.ref.Namespace); err != nil {
+				o.remarks = append(o.remarks, fmt.Sprintf("the rule %.100s is not used: %v", r.Record+r.Alert, err))
+			} else {
+				g.Rules = append(g.Rules, r)
+			}
+		}
+		o.groups = append(o.groups, g)
+	}
+	return o
+}
+
+func (r *rule) check(namespace string) error {
+	if (r.Record == "") == (r.Alert == "") {
+		return errors.New("it needs either record or alert")
+	}
+	if err := query.Check(r.Expr.String(), 0); err != nil {
+		return err
+	}
+	texts := slices.AppendSeq(slices.Collect(maps.Values(r.Labels)), maps.Values(r.Annotations))
+	isLimited := !operator.IsClusterWide(namespace)
+	if isLimited && (len(texts) > maxTexts || slices.ContainsFunc(texts, func(t string) bool { return len(t) > maxText })) {
+		return errors.New("it has too many labels and annotations, or too long ones")
+	}
+	for _, text := range texts {
+		if r.Alert == "" || !strings.Contains(text, "{{") {
+			continue
+		}
+		if isLimited && strings.Contains(plainAction().ReplaceAllString(text, " "), "{{") {
+			return errors.New(`outside kube-system and monitoring a template can only show a label or the value, as in {{ $labels.pod }} and {{ $value | humanize }}`)
+		}
+		if err := newExpander(context.Background(), text, promql.Sample{}, nil).ParseTest(); err != nil { //nolint:forbidigo // nothing is executed
+			return err
+		}
+	}
+	return nil
+}
+
+// plainAction matches the actions of a template whose time and result are bounded: Go's templates
+// have loops and cannot be interrupted.
+var plainAction = sync.OnceValue(func() *regexp.Regexp { //nolint:gochecknoglobals // compiled once, and only if needed
+	const value, function = `((\$labels|\.Labels)\.\w+|\$value|\.Value)`, `(humanize\w*|title|toUpper|toLower|stripPort|printf +"%\.?\d?[a-z]")`
+	return regexp.MustCompile(`\{\{-? *(` + value + `( *\| *` + function + `)?|` + function + ` +` + value + `) *-?\}\}`)
+})
+
+// newExpander returns a template of an alert with Prometheus's variables and functions.
+func newExpander(ctx context.Context, text string, s promql.Sample, ask template.QueryFunc) *template.Expander {
+	const variables = "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}{{$externalURL := .ExternalURL}}{{$value := .Value}}"
+	return template.NewTemplateExpander(ctx, variables+text, "alert", template.AlertTemplateData(s.Metric.Map(), nil, "", s), model.Time(s.T), ask, &url.URL{}, nil)
+}
+
+// expandAll returns the texts with their templates carried out for a sample; one that fails says why.
+func expandAll(ctx context.Context, texts map[string]string, s promql.Sample, ask template.QueryFunc) map[string]string {
+	expanded := make(map[string]string, len(texts))
+	for name, text := range texts {
+		if strings.Contains(text, "{{") {
+			var err error
+			if text, err = newExpander(ctx, text, s, ask).Expand(); err != nil {
+				text = fmt.Sprintf("<error expanding template: %v>", err)
+			}
+		}
+		expanded[name] = strings.Clone(text[:min(len(text), maxText)])
+	}
+	return expanded
+}
