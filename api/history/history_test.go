@@ -65,6 +65,21 @@ func TestGatherNamesWhoHasNotAnswered(t *testing.T) {
 	}
 }
 
+func TestGatherDoesNotWaitForAMachineThatDiesMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var network historytest.Network
+		view := membertest.New("a")
+		network.Serve("a", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			view.SetState("a", member.Dead)
+			<-r.Context().Done()
+			w.WriteHeader(http.StatusGatewayTimeout)
+		}))
+		if got := network.Mesh("a", view).Gather(t.Context(), history.Path+"x", nil, nil); len(got) != 1 {
+			t.Errorf("got failures %v", got)
+		}
+	})
+}
+
 // greedySink always wants more, and counts what it gets.
 type greedySink struct {
 	mu      sync.Mutex

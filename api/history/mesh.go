@@ -90,6 +90,9 @@ func (m *Mesh) Gather(ctx context.Context, path string, question []byte, read fu
 		slots <- struct{}{}
 		asking.Go(func() {
 			defer func() { <-slots }()
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			asking.Go(func() { m.cancelAtLoss(ctx, p.Name, cancel) })
 			errs[i] = m.askAndRead(ctx, p.Name, path, question, func(answer io.Reader) error { return read(p, answer) })
 		})
 	}
@@ -101,6 +104,21 @@ func (m *Mesh) Gather(ctx context.Context, path string, question []byte, read fu
 		}
 	}
 	return failures
+}
+
+// cancelAtLoss calls cancel when a machine is known not to answer, unless ctx ends before. A
+// question on an open connection to one that has died would wait for all of its time.
+func (m *Mesh) cancelAtLoss(ctx context.Context, machine member.Name, cancel func()) {
+	for ctx.Err() == nil {
+		changed := m.View.Changed()
+		if p := member.Find(m.View.Peers(), string(machine)); p == nil || !mayAnswer(*p) {
+			cancel()
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
 }
 
 func (m *Mesh) askAndRead(ctx context.Context, machine member.Name, path string, body []byte, read func(io.Reader) error) error {
