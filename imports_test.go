@@ -32,11 +32,12 @@ var allowed = map[string][]string{
 	"ingress":     {"api"},
 	"dnsaddon":    {"api"},
 	"localdisk":   {"api"},
+	"logs":        {"api"},
 	"upgrade":     {"api"},
 	"backup":      {"api"},
 	"monitor":     {"api"},
 	"daemon": {
-		"api", "identity", "link", "network", "guard", "raftstore", "gossip", "apiserver",
+		"api", "identity", "link", "network", "guard", "raftstore", "gossip", "apiserver", "logs",
 		"sched", "controllers", "engine", "kubelet", "proxy", "policy", "ingress", "dnsaddon", "localdisk", "upgrade", "backup",
 		"monitor",
 	},
