@@ -1,0 +1,107 @@
+package collect
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/kubernetes"
+
+	"skein.dev/skein/api/logsearch"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/logs/record"
+	"skein.dev/skein/logs/store"
+)
+
+// eventsMark is the key of the resource version up to which events are recorded.
+const eventsMark = "events"
+
+// RecordEvents records each event of the cluster, and each repetition, until ctx ends. Every peer
+// makes the same line of one, which searches show once. It is a bare watch: an informer would hold
+// all events of the last hour.
+func RecordEvents(ctx context.Context, c Config, client kubernetes.Interface, s *store.Store) {
+	for from := "0"; ; {
+		var err error
+		if from, err = watchEvents(ctx, c, client, s, from); err != nil && ctx.Err() == nil {
+			c.Log.DebugContext(ctx, "the watch of events has ended", "err", err)
+		}
+		if sleep.For(ctx, settleAfter) != nil {
+			return
+		}
+	}
+}
+
+// watchEvents records until the watch ends, and returns where the next one begins. From "0" it
+// gets all events that exist first, in any order.
+func watchEvents(ctx context.Context, c Config, client kubernetes.Interface, s *store.Store, from string) (string, error) {
+	if err := s.MakeRoom(c.Node); err != nil {
+		return from, err
+	}
+	w, err := client.CoreV1().Events(metav1.NamespaceAll).Watch(ctx, metav1.ListOptions{ResourceVersion: from})
+	if err != nil {
+		return "0", fmt.Errorf("watch events: %w", err)
+	}
+	defer w.Stop()
+	defer context.AfterFunc(ctx, w.Stop)()
+	recorded, _ := strconv.ParseUint(s.Mark(c.Node, eventsMark), 10, 64) // none: 0
+	newest := recorded
+	for change := range w.ResultChan() {
+		e, ok := change.Object.(*corev1.Event)
+		if !ok {
+			return "0", fmt.Errorf("watch events: %v", change.Object)
+		}
+		l := describeEvent(e, time.Now())
+		if change.Type == watch.Deleted || l.ID <= recorded {
+			continue
+		}
+		if err := s.MakeRoom(c.Node); err != nil {
+			return "0", err
+		}
+		if namespace, err := c.Namespaces.Get(e.Namespace); err == nil {
+			l.Stream.NamespaceUID = keepName(string(namespace.UID))
+		}
+		var lines record.Batch
+		lines.Add(l)
+		newest = max(newest, l.ID)
+		from = strconv.FormatUint(newest, 10)
+		s.Append(c.Node, &lines, store.Marks{eventsMark: from})
+	}
+	return from, nil
+}
+
+// describeEvent returns the line of an event, in the words of `kubectl events`. Its time is the
+// latest that the event names; one in the future does not count, for anybody may write events.
+func describeEvent(e *corev1.Event, now time.Time) record.Line {
+	stream := &record.Stream{Source: logsearch.Event, Namespace: keepName(e.Namespace), Node: keepName(e.Source.Host)}
+	if e.InvolvedObject.Kind == "Pod" {
+		stream.Pod = keepName(e.InvolvedObject.Name)
+	}
+	at, count, claims := e.CreationTimestamp.Time, e.Count, []time.Time{e.LastTimestamp.Time, e.EventTime.Time}
+	if e.Series != nil {
+		count, claims = e.Series.Count, append(claims, e.Series.LastObservedTime.Time)
+	}
+	for _, claim := range claims {
+		if claim.After(at) && claim.Before(now.Add(member.MaxClockSkew)) {
+			at = claim
+		}
+	}
+	text := fmt.Appendf(nil, "%s %s %s/%s: %s", e.Type, e.Reason, e.InvolvedObject.Kind, e.InvolvedObject.Name, e.Message)
+	if count > 1 {
+		text = fmt.Appendf(text, " (x%d)", count)
+	}
+	version, _ := strconv.ParseUint(e.ResourceVersion, 10, 64) // the store's revision
+	return record.Line{Stream: stream, Time: at.UnixNano(), ID: version, Text: text}
+}
+
+// keepName returns text if a stream can have it, else nothing.
+func keepName(text string) string {
+	if record.IsName(text) {
+		return text
+	}
+	return ""
+}
