@@ -1,0 +1,217 @@
+// Package forward sends a machine's lines to a store outside of the mesh, by syslog or OTLP/HTTP.
+//
+// Its invariant: the machine's own store is the only buffer. A receiver that is away costs no
+// memory, and gets later what the store still has; some lines it may get twice.
+package forward
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"net/url"
+	"os"
+	"strconv"
+	"time"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/logsearch"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/logs/record"
+	"skein.dev/skein/logs/store"
+)
+
+const (
+	cursorMark = "forward"
+	// sendBytes is from how much text on lines are sent in a further part, which may take sendWithin.
+	sendBytes  = 256 << 10
+	sendWithin = 20 * time.Second
+	// minPause gathers lines; after failures the pause doubles up to maxPause.
+	minPause = time.Second
+	maxPause = 30 * time.Second
+)
+
+// Target is the receiver of lines. The zero value is none.
+type Target struct {
+	// URL is syslog+tcp://, syslog+tls:// or syslog+udp://HOST:PORT, or that of OTLP/HTTP.
+	URL string
+	// CAFile has the authorities of the receiver's certificate; empty: the machine's.
+	CAFile string
+	// HeadersFile has a line "Name: value" for each header of OTLP. It is read for each request.
+	HeadersFile string
+}
+
+// sender speaks one protocol. After an error its next call begins anew.
+type sender interface {
+	sendLines(ctx context.Context, lines []record.Line) error
+	closeConnections()
+}
+
+// errRefused says that the receiver will never take these lines.
+var errRefused = errors.New("the receiver refuses the lines")
+
+// Check returns what is wrong with the target or its files, for the user.
+func (t Target) Check() error {
+	if t == (Target{}) {
+		return nil
+	}
+	if t.URL == "" {
+		return errors.New("logs-forward-ca-file and logs-forward-headers-file need logs-forward")
+	}
+	_, err := t.newSender("")
+	return err
+}
+
+func (t Target) newSender(host member.Name) (sender, error) {
+	const forms = "want syslog+tcp://, syslog+tls:// or syslog+udp://HOST:PORT, or https://HOST:4318/v1/logs for OTLP"
+	u, err := url.Parse(t.URL)
+	switch {
+	case err != nil || u.Hostname() == "":
+		return nil, hint.Add(errors.New("logs-forward: it is no URL"), forms)
+	case u.User != nil:
+		return nil, hint.Add(errors.New("logs-forward: a password is not for the command line"), "put an Authorization header into --logs-forward-headers-file")
+	case t.CAFile != "" && u.Scheme != "https" && u.Scheme != "syslog+tls":
+		return nil, errors.New("logs-forward-ca-file: it is for https and syslog+tls")
+	}
+	secure := &tls.Config{MinVersion: tls.VersionTLS12}
+	if t.CAFile != "" {
+		pem, err := os.ReadFile(t.CAFile)
+		if err != nil {
+			return nil, fmt.Errorf("logs-forward-ca-file: %w", err)
+		}
+		if secure.RootCAs = x509.NewCertPool(); !secure.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("logs-forward-ca-file %s: it has no certificate", t.CAFile)
+		}
+	}
+	switch u.Scheme {
+	case "http", "https":
+		_, err := readHeaders(t.HeadersFile)
+		return newOTLPSender(u, secure, t.HeadersFile), err
+	case "syslog+tcp", "syslog+tls", "syslog+udp":
+		if t.HeadersFile != "" {
+			return nil, errors.New("logs-forward-headers-file: syslog has no headers")
+		}
+		return newSyslogSender(u, secure, host), nil
+	}
+	return nil, hint.Add(fmt.Errorf("logs-forward: scheme %q is not known", u.Scheme), forms)
+}
+
+// Config says what is forwarded, and where to.
+type Config struct {
+	Target Target
+	Self   member.Name
+	Store  *store.Store
+	// SendsEvents reports whether this peer forwards events now, which all full peers have.
+	SendsEvents func() bool
+	Log         *slog.Logger
+}
+
+// Forwarder sends the lines of one store.
+type Forwarder struct {
+	cfg    Config
+	cursor uint64
+	sender sender // nil until the target's files could be read
+}
+
+// Open takes note of where forwarding goes on: after the last line that was sent, or, the first
+// time, with the next that is recorded.
+func Open(c Config) *Forwarder {
+	f := &Forwarder{cfg: c}
+	var err error
+	if f.cursor, err = strconv.ParseUint(c.Store.Mark(c.Self, cursorMark), 10, 64); err != nil {
+		f.cursor, _ = c.Store.End()
+	}
+	f.saveCursor()
+	return f
+}
+
+func (f *Forwarder) saveCursor() {
+	mark := strconv.FormatUint(f.cursor, 10)
+	if f.cfg.Target.URL == "" {
+		mark = ""
+	}
+	f.cfg.Store.Append(f.cfg.Self, &record.Batch{}, store.Marks{cursorMark: mark})
+}
+
+// Run forwards until ctx ends; without a target it returns at once. A failure is logged once.
+func (f *Forwarder) Run(ctx context.Context) {
+	defer func() {
+		if f.sender != nil {
+			f.sender.closeConnections()
+		}
+	}()
+	var failure error
+	for pause := minPause; f.cfg.Target.URL != "" && ctx.Err() == nil; {
+		_, appended := f.cfg.Store.End()
+		more, err := f.sendPage(ctx)
+		switch {
+		case err != nil && failure == nil && ctx.Err() == nil:
+			f.cfg.Log.WarnContext(ctx, "logs cannot be forwarded", "err", err)
+		case err == nil && failure != nil:
+			f.cfg.Log.InfoContext(ctx, "logs are forwarded again")
+		}
+		if failure = err; err != nil && !errors.Is(err, errRefused) {
+			_ = sleep.For(ctx, pause) // the loop looks at ctx
+			pause = min(2*pause, maxPause)
+			continue
+		}
+		if pause = minPause; !more {
+			select {
+			case <-appended:
+			case <-ctx.Done():
+			}
+			_ = sleep.For(ctx, minPause) // likewise
+		}
+	}
+}
+
+// sendPage sends what follows the cursor, and moves it unless the lines are to be sent again.
+func (f *Forwarder) sendPage(ctx context.Context) (more bool, err error) {
+	if f.sender == nil {
+		made, err := f.cfg.Target.newSender(f.cfg.Self)
+		if err != nil {
+			return false, err
+		}
+		f.sender = made
+	}
+	page, err := f.cfg.Store.ReadFrom(f.cursor, math.MaxInt64)
+	if err != nil {
+		return false, err
+	}
+	var refused error
+	for _, lines := range splitLines(page.Lines, f.cfg.SendsEvents()) {
+		sending, cancel := context.WithTimeout(ctx, sendWithin)
+		err := f.sender.sendLines(sending, lines)
+		cancel()
+		if errors.Is(err, errRefused) {
+			refused = err
+		} else if err != nil {
+			return false, err
+		}
+	}
+	if f.cursor = page.Next; page.Lines.Len() > 0 {
+		f.saveCursor()
+	}
+	return page.More, refused
+}
+
+// splitLines returns the lines in parts that are sent at once.
+func splitLines(batch *record.Batch, withEvents bool) [][]record.Line {
+	const overhead = 200 // of a line in either protocol
+	var parts [][]record.Line
+	size := sendBytes
+	for l := range batch.Lines() {
+		if l.Stream.Source == logsearch.Event && !withEvents {
+			continue
+		}
+		if size >= sendBytes {
+			parts, size = append(parts, nil), 0
+		}
+		parts[len(parts)-1], size = append(parts[len(parts)-1], l), size+len(l.Text)+overhead
+	}
+	return parts
+}
