@@ -169,6 +169,7 @@ func (w *podWorker) cleanUpPod(ctx context.Context, pod *corev1.Pod) error {
 	if pod.UID == "" || strings.Contains(string(pod.UID), "/") {
 		return nil
 	}
+	w.keepLogs(ctx, pod)
 	if err := os.RemoveAll(w.k.specNode().PodLogDir(pod)); err != nil {
 		return fmt.Errorf("remove logs: %w", err)
 	}

@@ -46,6 +46,8 @@ type Config struct {
 	RootDir string
 	// LogDir holds the containers' logs; /var/log/pods.
 	LogDir string
+	// KeepLogs is called before log files of a pod are removed, and returns when they may be; may be nil.
+	KeepLogs func(context.Context, *corev1.Pod)
 	// LogLinksDir gets a link to the log of each container, by whose name log
 	// shippers tell pod, namespace and container; "" for none.
 	LogLinksDir string

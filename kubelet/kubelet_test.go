@@ -39,6 +39,7 @@ type node struct {
 	evictionHard map[string]string
 	stop         func()
 	cgroup       string
+	keepLogs     func(context.Context, *corev1.Pod)
 }
 
 func newNode(t *testing.T) *node {
@@ -71,7 +72,7 @@ func (n *node) config() kubelet.Config {
 		NodeIPs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, CRIEndpoint: filepath.Join(n.dir, "r.sock"),
 		RootDir: filepath.Join(n.dir, "kubelet"), LogDir: filepath.Join(n.dir, "logs"), CgroupRoot: n.cgroup,
 		ClusterDNS: []netip.Addr{netip.MustParseAddr("10.96.0.10")}, Listen: "-", Version: "v1.37.2", HostPorts: &n.ports,
-		EvictionHard: n.evictionHard,
+		EvictionHard: n.evictionHard, KeepLogs: n.keepLogs,
 	}
 }
 
@@ -237,5 +238,23 @@ func TestPodRunsAndIsDeletedWithoutATrace(t *testing.T) {
 	dirs, err := os.ReadDir(filepath.Join(n.dir, "kubelet", "pods"))
 	if err != nil || len(dirs) != 0 {
 		t.Errorf("directories are left: %v %v", dirs, err)
+	}
+}
+
+func TestLogsAreRemovedOnlyAfterTheyWereKept(t *testing.T) {
+	n := newNode(t)
+	n.stop()
+	pattern, kept := filepath.Join(n.dir, "logs", "*_a_*", "*"), make(chan int, 10)
+	n.keepLogs = func(context.Context, *corev1.Pod) {
+		dirs, _ := filepath.Glob(pattern)
+		kept <- len(dirs)
+	}
+	n.start()
+	n.create(pod("a", nil))
+	n.eventually("a", "running", running)
+	n.remove("a", 30)
+	n.eventually("a", "deleted", func(p *corev1.Pod) bool { return p == nil })
+	if left, _ := filepath.Glob(pattern); len(kept) == 0 || <-kept == 0 || len(left) > 0 {
+		t.Errorf("the logs were not there to be kept, or are left: %q", left)
 	}
 }

@@ -84,10 +84,20 @@ func (k *Kubelet) runningContainerLogs() map[string]string {
 	return out
 }
 
+// keepLogs returns when log files of the pod may be removed.
+func (w *podWorker) keepLogs(ctx context.Context, pod *corev1.Pod) {
+	if w.k.cfg.KeepLogs != nil {
+		w.k.cfg.KeepLogs(ctx, pod)
+	}
+}
+
 // removeOldLogs removes the logs and termination messages of a container's
 // earlier attempts, except those of the last one before attempt: these are
 // still shown by kubectl logs --previous.
-func (w *podWorker) removeOldLogs(pod *corev1.Pod, name string, attempt int) error {
+func (w *podWorker) removeOldLogs(ctx context.Context, pod *corev1.Pod, name string, attempt int) error {
+	if attempt > 1 {
+		w.keepLogs(ctx, pod)
+	}
 	logs, messages := filepath.Join(w.k.specNode().PodLogDir(pod), name), w.terminationMessageDir(pod, name)
 	for _, dir := range []string{logs, messages} {
 		entries, err := os.ReadDir(dir)

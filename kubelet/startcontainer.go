@@ -177,7 +177,7 @@ func (w *podWorker) makeContainerConfig(ctx context.Context, pod *corev1.Pod, c 
 	if err := os.MkdirAll(filepath.Join(n.PodLogDir(pod), c.Name), 0o755); err != nil {
 		return nil, fmt.Errorf("make log directory: %w", err)
 	}
-	if err := w.removeOldLogs(pod, c.Name, a.Attempt); err != nil {
+	if err := w.removeOldLogs(ctx, pod, c.Name, a.Attempt); err != nil {
 		return nil, err
 	}
 	target, err := w.findTargetContainer(pod, c.Name)
