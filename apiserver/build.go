@@ -102,6 +102,7 @@ func (s *Server) buildServers() error {
 	if s.audit, err = audit.New(s.cfg.Audit, s.cfg.Log); err != nil {
 		return err
 	}
+	s.audit.CopyTo(s.cfg.AuditCopy)
 	s.sealing, err = sealing.New(s.requestContext, sealing.Config{
 		Store: s.cfg.Store, Keys: s.cfg.Sealing, File: s.cfg.EncryptionFile, Files: s.files, Peer: string(s.cfg.Peer),
 		SealedKeys: s.cfg.SealedKeys,

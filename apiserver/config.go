@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -107,6 +108,9 @@ type Config struct {
 
 	// Audit says what is audited, and where events go; nil: nothing is.
 	Audit *options.AuditOptions
+	// AuditCopy also gets what is audited, a line of JSON a write, without the bodies of requests
+	// and responses. It must not block; may be nil.
+	AuditCopy io.Writer
 
 	// MaxReads and MaxWrites are how many requests are worked on at the same
 	// time; together they are what priority and fairness shares out. Zero

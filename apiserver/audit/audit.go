@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	utilerrors "k8s.io/apimachinery/pkg/util/errors"
 	auditinternal "k8s.io/apiserver/pkg/apis/audit"
+	auditv1 "k8s.io/apiserver/pkg/apis/audit/v1"
 	"k8s.io/apiserver/pkg/audit"
 	"k8s.io/apiserver/pkg/authentication/user"
 	genericapifilters "k8s.io/apiserver/pkg/endpoints/filters"
@@ -80,6 +81,32 @@ func New(given *options.AuditOptions, events *slog.Logger) (*Auditor, error) {
 	}
 	a.Backend = backend
 	return a, nil
+}
+
+// CopyTo has what the policy audits also written to w, if that is not nil: a line of JSON a write.
+// Bodies are left out, for they may be Secrets. It is called before the first request.
+func (a *Auditor) CopyTo(w io.Writer) {
+	if w == nil || a.Policy == nil {
+		return
+	}
+	var backend audit.Backend = bodilessBackend{auditlog.NewBackend(w, auditlog.FormatJson, auditv1.SchemeGroupVersion)}
+	if a.Backend != nil {
+		backend = audit.Union(a.Backend, backend)
+	}
+	a.Backend = backend
+}
+
+// bodilessBackend passes events on without their bodies, and stops no request.
+type bodilessBackend struct{ audit.Backend }
+
+// ProcessEvents implements audit.Sink.
+func (b bodilessBackend) ProcessEvents(events ...*auditinternal.Event) bool {
+	for _, e := range events {
+		bodiless := *e
+		bodiless.RequestObject, bodiless.ResponseObject = nil, nil
+		b.Backend.ProcessEvents(&bodiless)
+	}
+	return true
 }
 
 // Start starts the back ends; stop ends them after the last request.

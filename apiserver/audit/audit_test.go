@@ -108,6 +108,25 @@ func TestAuditLogHoldsWhatThePolicySays(t *testing.T) {
 	}
 }
 
+func TestTheCopyOfAuditLinesHasNoBodies(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "copy")
+	file, err := os.Create(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = file.Close() })
+	f := servertest.Start(t, func(c *apiserver.Config) { c.Audit, c.AuditCopy = auditTo(t, ""), file })
+	servertest.CreateConfigMap(t, f.Admin, servertest.ConfigMap("seen", map[string]string{"k": "plain-value"}))
+	var text []byte
+	servertest.Eventually(t, "the line", func() bool {
+		text, err = os.ReadFile(path)
+		return err == nil && bytes.Contains(text, []byte(`"name":"seen"`)) && bytes.HasSuffix(text, []byte("\n"))
+	})
+	if bytes.Contains(text, []byte("plain-value")) {
+		t.Errorf("got %s", text)
+	}
+}
+
 // Joining is served before anybody is authenticated, and audited all the same.
 func TestOpenHandlersAreAudited(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")

@@ -10,6 +10,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"skein.dev/skein/api/logsearch"
 	"skein.dev/skein/api/peerid"
 	"skein.dev/skein/api/status"
 )
@@ -139,6 +140,11 @@ func componentAccess() (a Access) {
 	// What lists at an old resource version show, users may read anyway.
 	role("system:skein-past-revision", []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: "system:authenticated"}},
 		rbacv1.PolicyRule{NonResourceURLs: []string{"/mesh/v1/past-revision"}, Verbs: []string{"get"}})
+	role("system:skein-logs", userSubject("system:skein-logs"), newRule("", resourceNames("pods", "namespaces", "events"), readVerbs()...))
+	// A search shows each user only the lines that his other rights open.
+	role("system:skein-log-search", []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: "system:authenticated"}},
+		rbacv1.PolicyRule{NonResourceURLs: []string{logsearch.Path}, Verbs: []string{"get"}},
+		rbacv1.PolicyRule{NonResourceURLs: []string{"/loki/api/v1/*"}, Verbs: []string{"get", "post"}})
 	workers := []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: peerid.WorkersGroup}}
 	role("system:skein-worker", workers, // what its components need beyond a node's own rights
 		newRule("", resourceNames("nodes", "namespaces"), readVerbs()...),
