@@ -64,6 +64,7 @@ type Config struct {
 	TokenWebhookConfig, TokenWebhookVersion   string
 	API                                       APIConfig
 	History                                   HistoryConfig
+	Logs                                      LogsConfig
 
 	ProxyMode network.ProxyMode // what leads connections to Services to their pods
 }
@@ -92,6 +93,7 @@ func DefaultConfig() Config {
 		LogLevel:      "info",
 		API:           defaultAPIConfig(),
 		History:       defaultHistoryConfig(),
+		Logs:          defaultLogsConfig(),
 
 		TokenWebhookVersion: "v1beta1",
 	}
@@ -105,6 +107,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	addFlagGroup(fs, "Cluster, first peer only", c.addClusterFlags)
 	addFlagGroup(fs, "Pods on this machine", c.addPodFlags)
 	addFlagGroup(fs, "Metrics and logs", c.History.addFlags)
+	addFlagGroup(fs, "Metrics and logs", c.Logs.addFlags)
 	addFlagGroup(fs, "API server", c.addAPIFlags)
 }
 
@@ -252,6 +255,9 @@ func (c *Config) Complete() error {
 	if err := c.History.checkFlags(); err != nil {
 		return err
 	}
+	if err := c.Logs.completeFlags(c.History.Logging); err != nil {
+		return err
+	}
 	if err := c.checkNodePorts(); err != nil {
 		return err
 	}
@@ -349,7 +355,7 @@ func setFlag(fs *pflag.FlagSet, key string, value any) error {
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "history-copies", "logging", "monitoring", "monitoring-max-series", "monitoring-retention", "proxy-mode", "service-node-port-range", "vip"}
+	return []string{"access-log", "history-copies", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "proxy-mode", "service-node-port-range", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

@@ -78,7 +78,8 @@ type node struct {
 	hostPorts      lb.Feed // from kubelet to proxy
 	fencing        *podFencing
 	recorder       *monitor.Recorder // of metrics; nil: they are not recorded
-	historyAPI     http.ServeMux     // the paths of the node API below history.Path
+	logs           nodeLogs
+	historyAPI     http.ServeMux // the paths of the node API below history.Path
 
 	datapath   network.Datapath
 	forwarder  *userspace.Forwarder // nil: the kernel forwards services
@@ -141,6 +142,7 @@ func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 		return err
 	}
 	n.agentDirs = bindAgentDirs(ctx, n.Config, n.log)
+	n.makeLogRecorder()
 	if !n.record.Worker { // its provisioner would need rights over the volumes of all
 		if err := n.makeVolumes(ctx, newKits()); err != nil {
 			return err
@@ -212,7 +214,7 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 		AllowStart:   n.fencing.AllowStart,
 		EvictionHard: evict, ImageHigh: n.ImageHigh, PodMaxPIDs: n.PodMaxPIDs, SeccompDefault: n.SeccompDefault,
 		Kit: kit, NodeIPs: n.Addresses, CRIEndpoint: n.engine.Endpoint(),
-		RootDir: n.agentDirs.kubelet, LogDir: n.agentDirs.logs, LogLinksDir: n.agentDirs.links,
+		RootDir: n.agentDirs.kubelet, LogDir: n.agentDirs.logs, LogLinksDir: n.agentDirs.links, KeepLogs: n.keepLogs,
 		CgroupRoot: n.CgroupParent, ClusterDNS: n.record.Settings.dnsAddresses(), ClusterDomain: n.ClusterDomain,
 		PodCIDRs: n.record.PodCIDRs, Listen: net.JoinHostPort("", strconv.Itoa(n.NodePort)),
 		TLS: n.nodeAPI.serving, ImportImages: n.engine.Import,
@@ -255,6 +257,9 @@ func (n *node) nodeParts() []Part {
 			Part{Name: "volumes", Run: n.runVolumes, Restart: true},         // before pods: the kubelet registers the driver
 			Part{Name: "provisioner", Run: n.runProvisioner, Restart: true}, // makes volumes for claims
 		)
+	}
+	if n.logs.recorder != nil {
+		parts = append(parts, Part{Name: "logs", Run: n.logs.recorder.Run, Restart: true}) // before pods: the kubelet waits for it before it removes logs
 	}
 	parts = append(parts,
 		Part{Name: "kubelet", Run: n.runKubelet, Restart: true},  // pods

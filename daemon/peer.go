@@ -21,6 +21,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/history"
+	"skein.dev/skein/api/logsearch"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/metrics"
@@ -36,6 +37,7 @@ import (
 	"skein.dev/skein/identity"
 	"skein.dev/skein/ingress"
 	"skein.dev/skein/link"
+	"skein.dev/skein/logs/loki"
 	"skein.dev/skein/monitor"
 	"skein.dev/skein/network"
 	"skein.dev/skein/proxy/announce"
@@ -97,7 +99,7 @@ type peer struct {
 // from membership on is a client of the API. What was opened is closed if a step fails.
 func (p *peer) makeParts(ctx context.Context) error {
 	for _, step := range []func(context.Context) error{
-		p.openPort, p.openStore, p.makeGossip, p.makeAPI, p.makeMembership, p.makeOwnNode, p.makeAnnouncer, p.makeRoles, p.makeMonitor, p.makeBackups,
+		p.openPort, p.openStore, p.makeGossip, p.makeAPI, p.makeMembership, p.makeLogSearcher, p.makeOwnNode, p.makeAnnouncer, p.makeRoles, p.makeMonitor, p.makeBackups,
 	} {
 		if err := step(ctx); err != nil {
 			p.close(ctx)
@@ -271,6 +273,8 @@ func (p *peer) makeAPI(context.Context) error {
 			{Path: setting.Path, Handler: settingServer{p.store, p.checkVIPIsFree}},
 			{Path: readmitPath, Handler: readmitServer{join}},
 			{Path: statusPath, Handler: st},
+			{Path: logsearch.Path, Handler: http.HandlerFunc(p.serveLogs)},
+			{Path: loki.Path, Handler: http.HandlerFunc(p.serveLogs)},
 			{Path: rotation.Path, Handler: rotationServer{p}},
 			{Path: upgrade.Path, Handler: p.programs, Unbounded: true},
 			{Path: backupPath, Unbounded: true, Handler: &backupServer{p, log}},
@@ -281,7 +285,7 @@ func (p *peer) makeAPI(context.Context) error {
 		SealedKeys:    []string{backup.ScheduleKey},
 		QueryMetrics:  queryMetrics,
 		EnablePlugins: p.API.EnablePlugins, DisablePlugins: p.API.DisablePlugins,
-		AdmissionFile: p.API.AdmissionFile, EncryptionFile: p.API.EncryptionFile, Audit: p.API.Audit,
+		AdmissionFile: p.API.AdmissionFile, EncryptionFile: p.API.EncryptionFile, Audit: p.API.Audit, AuditCopy: p.openAuditCopy(),
 		MaxReads: p.API.MaxReads, MaxWrites: p.API.MaxWrites, RequestTimeout: p.API.RequestTimeout,
 		ShutdownDelay: p.API.ShutdownDelay, GoawayChance: p.API.GoawayChance, HSTS: p.API.HSTS, Profiling: p.API.Profiling,
 		Endpoints: p.membership.apiEndpoints, EndpointsChanged: p.pool.Changed, Members: p.pool, Known: p.knowClient, Log: log,
