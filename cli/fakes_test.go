@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
@@ -23,6 +24,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"skein.dev/skein/api/logsearch"
 	"skein.dev/skein/guard"
 )
 
@@ -49,6 +51,20 @@ func serveGuard(t *testing.T, stateDir string) {
 			_ = conn.Close()
 		}
 	}()
+}
+
+// serveLogSearch answers searches of logs, until the test ends, with the parameters as one line and
+// a hostile one. It returns its URL.
+func serveLogSearch(t *testing.T) string {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		line := logsearch.Line{Time: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Source: logsearch.Container, Namespace: "shop", Pod: "web-1", Container: "app", Stream: "stdout"}
+		result := logsearch.Result{Lines: []logsearch.Line{line, line}, More: true, Missing: []string{"p3"}}
+		result.Lines[0].Text, result.Lines[1].Text = r.URL.RawQuery, "\x1b]0;title\a\u009b2J\r\nforged\u202e"
+		_ = json.NewEncoder(w).Encode(result)
+	}))
+	t.Cleanup(server.Close)
+	return server.URL
 }
 
 // runtime is a container runtime with two images, one of them in use, and a

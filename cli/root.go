@@ -110,6 +110,9 @@ func newRoot(c Config) (*cobra.Command, func(*cobra.Command) bool) {
 		if theirs.Name() == "version" {
 			root.RemoveCommand(theirs)
 		}
+		if theirs.Name() == "logs" {
+			addLogSearch(c, theirs)
+		}
 	}
 	mesh := meshCommands(c)
 	isOurs := map[*cobra.Command]bool{}

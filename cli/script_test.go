@@ -53,6 +53,8 @@ func TestCommands(t *testing.T) {
 				for name, value := range startPeer(t) {
 					e.Setenv(name, value)
 				}
+			case "script-logs":
+				e.Setenv("SEARCH", serveLogSearch(t))
 			case "script-config":
 				serveGuard(t, filepath.Join(e.WorkDir, "run"))
 			}
