@@ -71,6 +71,12 @@ type openChunk struct {
 func groupByStream(lines *record.Batch) []*streamLines {
 	var all []*streamLines
 	byStream := map[*record.Stream]*streamLines{}
+	// Chunks are made at their size: the garbage of growing them would have the daemon's heap triple.
+	const lineOverhead = 16
+	expected := map[*record.Stream]int{}
+	for l := range lines.Lines() {
+		expected[l.Stream] += len(l.Text) + lineOverhead
+	}
 	for l := range lines.Lines() {
 		s := byStream[l.Stream]
 		if s == nil {
@@ -78,7 +84,8 @@ func groupByStream(lines *record.Batch) []*streamLines {
 			byStream[l.Stream], all = s, append(all, s)
 		}
 		if len(s.chunks) == 0 || len(s.chunks[len(s.chunks)-1].Data) >= chunkBytes {
-			s.chunks = append(s.chunks, &openChunk{minTime: l.Time, maxTime: l.Time})
+			room := make([]byte, 0, min(max(expected[l.Stream]-s.size, 0), chunkBytes+2<<10))
+			s.chunks = append(s.chunks, &openChunk{Encoder: record.Encoder{Data: room}, minTime: l.Time, maxTime: l.Time})
 		}
 		c := s.chunks[len(s.chunks)-1]
 		before := len(c.Data)
