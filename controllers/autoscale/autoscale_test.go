@@ -2,6 +2,7 @@ package autoscale_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -9,101 +10,160 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
 
 	"skein.dev/skein/controllers/autoscale"
 )
 
 var now = time.Unix(100000, 0)
 
-func pods(n int, young int) []*corev1.Pod {
-	var out []*corev1.Pod
-	for i := range n {
-		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("p%d", i)}}
-		p.Spec.Containers = []corev1.Container{{Name: "c", Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{"cpu": resource.MustParse("1")}}}}
-		since := now.Add(-time.Hour)
-		if i < young {
-			since = now.Add(-10 * time.Second)
-		}
-		p.Status.Phase, p.Status.StartTime = corev1.PodRunning, &metav1.Time{Time: since}
-		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.NewTime(since)}}
-		out = append(out, p)
+func parse[T any](t *testing.T, text string) *T {
+	t.Helper()
+	out := new(T)
+	if err := yaml.UnmarshalStrict([]byte(text), out); err != nil {
+		t.Fatal(err)
 	}
 	return out
 }
 
+// newPod returns a pod that requests one core and has been ready for an hour.
+func newPod(name string) *corev1.Pod {
+	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "app", Name: name, Labels: map[string]string{"app": "web"}}}
+	p.Spec.Containers = []corev1.Container{{Name: "c", Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{"cpu": resource.MustParse("1")}}}}
+	since := metav1.NewTime(now.Add(-time.Hour))
+	p.Status.Phase, p.Status.StartTime = corev1.PodRunning, &since
+	p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: since}}
+	return p
+}
+
+func readyFor(d time.Duration) func(int, *corev1.Pod) {
+	return func(i int, p *corev1.Pod) {
+		if i == 0 {
+			p.Status.StartTime.Time = now.Add(-d)
+			p.Status.Conditions[0].LastTransitionTime.Time = now.Add(-d)
+		}
+	}
+}
+
 func TestAMetricAsksForAsManyPodsAsMeetItsTarget(t *testing.T) {
-	metric := &autoscalingv2.MetricSpec{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricSource{
-		Name: "cpu", Target: autoscalingv2.MetricTarget{Type: autoscalingv2.UtilizationMetricType, AverageUtilization: new(int32(50))},
-	}}
-	exact := &autoscalingv2.HorizontalPodAutoscalerBehavior{ScaleUp: &autoscalingv2.HPAScalingRules{Tolerance: new(resource.MustParse("10m"))}}
+	const (
+		cpu     = `resource: {name: cpu, target: {averageUtilization: 50}}`
+		perPod  = `pods: {metric: {name: m}, target: {averageValue: "10"}}`
+		object  = `object: {metric: {name: m}, target: {type: Value, value: "10"}}`
+		average = `external: {metric: {name: m}, target: {averageValue: "10"}}`
+	)
+	sidecar := func(_ int, p *corev1.Pod) {
+		c := *p.Spec.Containers[0].DeepCopy()
+		c.Name, c.RestartPolicy = "side", new(corev1.ContainerRestartPolicyAlways)
+		p.Spec.InitContainers = []corev1.Container{{Name: "first"}, c}
+	}
 	for _, row := range []struct {
-		name     string
-		young    int
-		used     []string // "": no figure
-		behavior *autoscalingv2.HorizontalPodAutoscalerBehavior
-		want     int32
+		name, metric string
+		pods         int
+		used         string // "-": no sample
+		change       func(int, *corev1.Pod)
+		behavior     string
+		want         int32
+		wantErr      string
 	}{
-		{"twice the goal", 0, []string{"1", "1", "1"}, nil, 6},
-		{"half of it", 0, []string{"250m", "250m", "250m", "250m"}, nil, 2},
-		{"nearly right is right", 0, []string{"520m", "530m", "510m"}, nil, 3},
-		{"unless the autoscaler is exact", 0, []string{"520m", "530m", "510m"}, exact, 4},
-		{"in this direction", 0, []string{"480m", "470m", "460m"}, exact, 3},
-		{"a pod without figures holds growth back", 0, []string{"1", "1", ""}, nil, 4},
-		{"and shrinking", 0, []string{"100m", "100m", ""}, nil, 3},
-		{"a young pod's heat is not believed", 1, []string{"1", "500m", "500m"}, nil, 3},
+		{name: "twice the goal", metric: cpu, pods: 3, used: "1 1 1", want: 6},
+		{name: "half of it", metric: cpu, pods: 4, used: "250m 250m 250m 250m", want: 2},
+		{name: "nearly right is right", metric: cpu, pods: 3, used: "520m 530m 510m", want: 3},
+		{name: "percentages are whole", metric: cpu, pods: 2, used: "1009m 1009m", want: 4},
+		{name: "an exact autoscaler", metric: cpu, pods: 3, used: "520m 530m 510m", behavior: "scaleUp: {tolerance: 10m}", want: 4},
+		{name: "is so in one direction", metric: cpu, pods: 20, used: strings.Repeat("460m ", 20), behavior: "scaleUp: {tolerance: 10m}", want: 20},
+		{name: "a pod without a sample holds growth back", metric: cpu, pods: 3, used: "1 1 -", want: 4},
+		{name: "and shrinking", metric: cpu, pods: 3, used: "100m 100m -", want: 3},
+		{name: "but turns nothing around", metric: cpu, pods: 4, used: "600m - - -", want: 4},
+		{name: "CPU from before a pod was ready is not believed", metric: cpu, pods: 3, used: "1 500m 500m", change: readyFor(10 * time.Second), want: 3},
+		{name: "that of a whole window after it is", metric: cpu, pods: 3, used: "1 500m 500m", change: readyFor(20 * time.Second), want: 4},
+		{name: "sidecars request too", metric: cpu, pods: 2, used: "2 2", change: sidecar, want: 4},
+		{name: "one container", metric: `containerResource: {name: cpu, container: side, target: {averageUtilization: 50}}`, pods: 1, used: "2", change: sidecar, want: 4},
+		{name: "that is not there", metric: `containerResource: {name: cpu, container: x, target: {averageUtilization: 50}}`, pods: 1, used: "2", wantErr: "container x not found"},
+		{name: "a pod's own request", metric: cpu, pods: 1, used: "4", want: 2, change: func(_ int, p *corev1.Pod) {
+			p.Spec.Resources = &corev1.ResourceRequirements{Requests: corev1.ResourceList{"cpu": resource.MustParse("4")}}
+		}},
+		{name: "no request", metric: `resource: {name: memory, target: {averageUtilization: 50}}`, pods: 1, used: "1", wantErr: "missing request for memory in container c"},
+		{name: "no sample", metric: cpu, pods: 1, used: "-", wantErr: "did not receive metrics"},
+		{name: "a metric of pods", metric: perPod, pods: 2, used: "30 20", want: 5},
+		{name: "of which one is silent", metric: perPod, pods: 4, used: "2 2 2 -", want: 2},
+		{name: "an object's value", metric: object, pods: 3, used: "20", want: 6},
+		{name: "counts only ready pods", metric: object, pods: 3, used: "20", want: 4, change: func(i int, p *corev1.Pod) {
+			if i == 0 {
+				p.Status.Conditions = nil
+			}
+		}},
+		{name: "from zero", metric: object, used: "1", want: 1},
+		{name: "series are added up", metric: average, pods: 2, used: "25 30", want: 6},
+		{name: "to zero", metric: average, pods: 2, used: "0", want: 0},
+		{name: "zero stays", metric: average, used: "0", want: 0},
+		{name: "nothing overflows", metric: average, pods: 1, used: "9P 9P 9P", want: 1<<31 - 1},
 	} {
-		figures := map[string]autoscale.Usage{}
-		for i, u := range row.used {
-			if u != "" {
-				figures[fmt.Sprintf("p%d", i)] = autoscale.Usage{"c": {"cpu": resource.MustParse(u)}}
+		w := autoscale.Workload{
+			Replicas: int32(row.pods), Running: int32(row.pods), Now: now,
+			Tolerances: autoscale.TolerancesOf(parse[autoscalingv2.HorizontalPodAutoscalerBehavior](t, row.behavior)),
+		}
+		for i := range row.pods {
+			w.Pods = append(w.Pods, newPod(fmt.Sprint(i)))
+			if row.change != nil {
+				row.change(i, w.Pods[i])
 			}
 		}
-		got, err := autoscale.ProposeReplicas(metric, int32(len(row.used)), pods(len(row.used), row.young), figures, autoscale.TolerancesOf(row.behavior), now)
-		if err != nil || got.Replicas != row.want {
-			t.Errorf("%s: %d %v, want %d", row.name, got.Replicas, err, row.want)
+		samples := autoscale.Samples{}
+		for i, u := range strings.Fields(row.used) {
+			if u != "-" {
+				samples[fmt.Sprint(i)] = autoscale.Sample{Value: new(resource.MustParse(u)).MilliValue(), Since: now.Add(-15 * time.Second)}
+			}
+		}
+		got, err := w.Propose(parse[autoscalingv2.MetricSpec](t, row.metric), samples)
+		if row.wantErr != "" && (err == nil || !strings.Contains(err.Error(), row.wantErr)) || row.wantErr == "" && (err != nil || got.Replicas != row.want) {
+			t.Errorf("%s: got %d, %v; want %d, %q", row.name, got.Replicas, err, row.want, row.wantErr)
 		}
 	}
-	if _, err := autoscale.ProposeReplicas(metric, 1, pods(1, 0), nil, autoscale.TolerancesOf(nil), now); err == nil {
-		t.Error("without any figure something is proposed")
-	}
 }
 
-func TestScalingIsNoFasterThanItsPolicies(t *testing.T) {
-	var m autoscale.History
-	do := func(after time.Duration, current, asked, want int32) {
-		t.Helper()
-		at := now.Add(after)
-		n, why := autoscale.ApplyBehavior(&m, nil, current, asked, 1, 50, at)
-		if n != want {
-			t.Errorf("after %v at %d, asked for %d: %d (%s), want %d", after, current, asked, n, why, want)
+func TestScalingIsNoFasterThanItsBehavior(t *testing.T) {
+	type step struct {
+		seconds     int
+		asked, want int32
+		reasons     string
+	}
+	const (
+		up   = `scaleUp: {policies: [{type: Pods, value: 4, periodSeconds: 15}, {type: Percent, value: 100, periodSeconds: 15}]`
+		down = `scaleDown: {policies: [{type: Percent, value: 30, periodSeconds: 60}, {type: Pods, value: 1, periodSeconds: 60}]`
+	)
+	for _, row := range []struct {
+		name, behavior string
+		current        int32
+		steps          []step
+	}{
+		{"without one: to four, then to the double", "null", 1, []step{
+			{0, 99, 4, "ReadyForNewScale ScaleUpLimit"}, {15, 99, 8, ""}, {30, 99, 16, ""}, {45, 99, 20, "ReadyForNewScale TooManyReplicas"},
+			{60, 3, 20, "ScaleDownStabilized TooManyReplicas"}, {345, 2, 3, "ScaleDownStabilized DesiredWithinRange"}, {700, 0, 1, "ReadyForNewScale TooFewReplicas"},
+		}},
+		{"a controller that has taken over does not shrink at once", "null", 10, []step{{0, 2, 10, "ScaleDownStabilized DesiredWithinRange"}, {300, 2, 2, ""}}},
+		{"the faster policy, once a period", "{" + up + "}, " + down + "}}", 2, []step{{0, 20, 6, ""}, {5, 20, 6, "ReadyForNewScale ScaleUpLimit"}, {20, 20, 12, ""}}},
+		{"percentages down are rounded down", "{" + up + "}, " + down + ", stabilizationWindowSeconds: 0}}", 15, []step{
+			{0, 1, 10, "ReadyForNewScale ScaleDownLimit"}, {30, 1, 10, ""}, {60, 1, 7, ""},
+		}},
+		{"the slower policy", "{" + up + "}, " + down + ", stabilizationWindowSeconds: 0, selectPolicy: Min}}", 15, []step{{0, 1, 14, ""}}},
+		{"a disabled direction", "{" + up + ", selectPolicy: Disabled}, " + down + "}}", 5, []step{{0, 9, 5, "ReadyForNewScale ScaleUpLimit"}}},
+		{"a window of an hour", "{" + up + ", stabilizationWindowSeconds: 3600}, " + down + "}}", 5, []step{
+			{0, 9, 5, "ScaleUpStabilized DesiredWithinRange"}, {3000, 8, 5, ""}, {3600, 9, 8, ""},
+		}},
+	} {
+		spec := parse[autoscalingv2.HorizontalPodAutoscalerSpec](t, "{maxReplicas: 20, behavior: "+row.behavior+"}")
+		var h autoscale.History
+		h.Begin(row.current, now)
+		current := row.current
+		for _, s := range row.steps {
+			at := now.Add(time.Duration(s.seconds) * time.Second)
+			d := h.Decide(spec, current, s.asked, at)
+			if reasons := d.Stabilized.Name + " " + d.Limit.Name; d.Replicas != s.want || s.reasons != "" && reasons != s.reasons {
+				t.Errorf("%s: after %d s got %d (%s), want %d (%s)", row.name, s.seconds, d.Replicas, reasons, s.want, s.reasons)
+			}
+			h.RecordScale(current, d.Replicas, at)
+			current = d.Replicas
 		}
-		m.RecordScale(current, n, at)
-	}
-	do(0, 2, 20, 6)                  // four pods in 15 s
-	do(5*time.Second, 6, 20, 6)      // no more within the period
-	do(20*time.Second, 6, 20, 12)    // then twice as many
-	do(40*time.Second, 12, 20, 20)   //
-	do(60*time.Second, 20, 2, 20)    // calm for five minutes
-	do(300*time.Second, 20, 3, 20)   //
-	do(345*time.Second, 20, 2, 3)    // then the highest of the window
-	do(1000*time.Second, 3, 500, 7)  //
-	do(1100*time.Second, 40, 99, 50) // the bound holds
-}
-
-func TestAnAutoscalerWithoutMemoryDoesNotShrinkAtOnce(t *testing.T) {
-	m := &autoscale.History{}
-	if n, why := autoscale.ApplyBehavior(m, nil, 10, 2, 1, 20, now); n != 10 || why != "ScaleDownStabilized" {
-		t.Errorf("at first %d (%s), want 10", n, why)
-	}
-	if n, _ := autoscale.ApplyBehavior(m, nil, 10, 2, 1, 20, now.Add(5*time.Minute)); n != 2 {
-		t.Errorf("after five minutes %d, want 2", n)
-	}
-}
-
-func TestDisabledDirectionDoesNotMove(t *testing.T) {
-	off := autoscalingv2.DisabledPolicySelect
-	b := &autoscalingv2.HorizontalPodAutoscalerBehavior{ScaleDown: &autoscalingv2.HPAScalingRules{SelectPolicy: &off, StabilizationWindowSeconds: new(int32)}}
-	if n, why := autoscale.ApplyBehavior(&autoscale.History{}, b, 5, 1, 1, 9, now); n != 5 || why != "ScaleDownLimit" {
-		t.Errorf("%d %s", n, why)
 	}
 }

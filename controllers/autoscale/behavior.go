@@ -2,71 +2,26 @@ package autoscale
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	"k8s.io/utils/ptr"
 )
 
-// TimedCount is a number of pods with its time: a recommendation, or a change
-// that was made.
-type TimedCount struct {
-	At time.Time
-	N  int32
-}
-
-// History holds an autoscaler's recommendations and changes of the last half
-// hour, by which stabilization windows and scaling policies are judged.
-type History struct {
-	Recommendations      []TimedCount
-	ScaleUps, ScaleDowns []TimedCount // pods added and removed, for the rates of scaling policies
-}
-
-// scaleDownWindow is the default stabilization window for scaling down;
-// scaling up has none.
 const (
+	// scaleDownWindow is the default stabilization window for scaling down;
+	// scaling up has none.
 	scaleDownWindow = 5 * time.Minute
-	historyTime     = 30 * time.Minute
+	// historyTime is the longest window that the API accepts.
+	historyTime = time.Hour
+	// defaultTolerance applies where an autoscaler sets none.
+	defaultTolerance = 0.1
 )
-
-func scaleUpRules(b *autoscalingv2.HorizontalPodAutoscalerBehavior) autoscalingv2.HPAScalingRules {
-	r := autoscalingv2.HPAScalingRules{Policies: []autoscalingv2.HPAScalingPolicy{
-		{Type: autoscalingv2.PodsScalingPolicy, Value: 4, PeriodSeconds: 15}, {Type: autoscalingv2.PercentScalingPolicy, Value: 100, PeriodSeconds: 15},
-	}, StabilizationWindowSeconds: new(int32)}
-	if b != nil {
-		overrideRules(&r, b.ScaleUp)
-	}
-	return r
-}
-
-func scaleDownRules(b *autoscalingv2.HorizontalPodAutoscalerBehavior) autoscalingv2.HPAScalingRules {
-	r := autoscalingv2.HPAScalingRules{Policies: []autoscalingv2.HPAScalingPolicy{
-		{Type: autoscalingv2.PercentScalingPolicy, Value: 100, PeriodSeconds: 15},
-	}, StabilizationWindowSeconds: new(int32(scaleDownWindow / time.Second))}
-	if b != nil {
-		overrideRules(&r, b.ScaleDown)
-	}
-	return r
-}
-
-func overrideRules(r, with *autoscalingv2.HPAScalingRules) {
-	if with == nil {
-		return
-	}
-	if with.StabilizationWindowSeconds != nil {
-		r.StabilizationWindowSeconds = with.StabilizationWindowSeconds
-	}
-	if len(with.Policies) > 0 {
-		r.Policies = with.Policies
-	}
-	r.SelectPolicy = with.SelectPolicy
-}
 
 // Tolerances are the deviations from the target, as fractions of it, within
 // which nothing is scaled.
 type Tolerances struct{ Up, Down float64 }
-
-// defaultTolerance applies where an autoscaler sets none.
-const defaultTolerance = 0.1
 
 // TolerancesOf returns an autoscaler's own tolerances (KEP-4951), or the
 // default ones.
@@ -85,126 +40,131 @@ func TolerancesOf(b *autoscalingv2.HorizontalPodAutoscalerBehavior) Tolerances {
 
 func (t Tolerances) containsRatio(ratio float64) bool { return 1-t.Down <= ratio && ratio <= 1+t.Up }
 
-// ApplyBehavior limits the desired number by the autoscaler's behavior:
-// stabilization windows, then scaling policies, then its bounds. why is the
-// reason of the ScalingLimited condition, "" if nothing was limited.
-//
-// The history is updated. An empty one begins with the present size, so that
-// neither a new autoscaler nor a controller that has just taken over scales
-// down at once.
-func ApplyBehavior(h *History, b *autoscalingv2.HorizontalPodAutoscalerBehavior, current, desired, least, most int32, now time.Time) (n int32, why string) {
-	h.dropExpired(now)
-	if len(h.Recommendations) == 0 {
-		h.Recommendations = append(h.Recommendations, TimedCount{now, current})
-	}
-	h.Recommendations = append(h.Recommendations, TimedCount{now, desired})
-	up, down := scaleUpRules(b), scaleDownRules(b)
-	n = stabilizeRecommendation(h.Recommendations, current, up, down, now)
-	if n != desired {
-		why = "ScaleDownStabilized"
-		if n < desired {
-			why = "ScaleUpStabilized"
-		}
-	}
-	switch {
-	case n > current:
-		if limit := scaleUpLimit(h, current, up, now); n > limit {
-			n, why = max(limit, current), "ScaleUpLimit"
-		}
-	case n < current:
-		if limit := scaleDownLimit(h, current, down, now); n < limit {
-			n, why = min(limit, current), "ScaleDownLimit"
-		}
-	}
-	if n > most {
-		n, why = most, "TooManyReplicas"
-	}
-	if n < least {
-		n, why = least, "TooFewReplicas"
-	}
-	return n, why
+// Reason is the reason of a condition, with its message.
+type Reason struct{ Name, Message string }
+
+// Decision is the number of replicas that an autoscaler's behavior allows.
+type Decision struct {
+	Replicas   int32
+	Stabilized Reason // of the condition AbleToScale
+	Limit      Reason // of the condition ScalingLimited
+	IsLimited  bool
 }
 
-func (h *History) dropExpired(now time.Time) {
-	for _, list := range []*[]TimedCount{&h.Recommendations, &h.ScaleUps, &h.ScaleDowns} {
-		kept := (*list)[:0]
-		for _, x := range *list {
-			if now.Sub(x.At) < historyTime {
-				kept = append(kept, x)
-			}
-		}
-		*list = kept
+// timedCount is a number of pods with its time.
+type timedCount struct {
+	at time.Time
+	n  int32
+}
+
+// History holds an autoscaler's recommendations and changes of the last hour, by
+// which stabilization windows and scaling policies are judged.
+type History struct {
+	recommendations []timedCount
+	changes         []timedCount // pods added; negative: removed
+}
+
+// Begin starts an empty history with the present size, so that neither a new
+// autoscaler nor a controller that has just taken over scales down at once.
+func (h *History) Begin(current int32, now time.Time) {
+	if len(h.recommendations) == 0 {
+		h.recommendations = []timedCount{{now, current}}
 	}
 }
 
 // RecordScale adds a change to the history.
 func (h *History) RecordScale(from, to int32, now time.Time) {
-	if to > from {
-		h.ScaleUps = append(h.ScaleUps, TimedCount{now, to - from})
-	} else if to < from {
-		h.ScaleDowns = append(h.ScaleDowns, TimedCount{now, from - to})
-	}
+	h.changes = append(dropExpired(h.changes, now), timedCount{now, to - from})
 }
 
-func stabilizeRecommendation(advice []TimedCount, current int32, up, down autoscalingv2.HPAScalingRules, now time.Time) int32 {
-	newest := advice[len(advice)-1].N
-	low, high := newest, newest
-	for _, a := range advice {
-		if now.Sub(a.At) < time.Duration(*up.StabilizationWindowSeconds)*time.Second {
-			low = min(low, a.N)
-		}
-		if now.Sub(a.At) < time.Duration(*down.StabilizationWindowSeconds)*time.Second {
-			high = max(high, a.N)
-		}
-	}
-	return min(max(current, low), max(high, low))
+func dropExpired(list []timedCount, now time.Time) []timedCount {
+	return slices.DeleteFunc(list, func(x timedCount) bool { return now.Sub(x.at) >= historyTime })
 }
 
-func sumChanges(list []TimedCount, seconds int32, now time.Time) int32 {
-	n := int32(0)
-	for _, x := range list {
-		if now.Sub(x.At) < time.Duration(seconds)*time.Second {
-			n += x.N
-		}
+// Decide records what the metrics ask for, and limits it by the autoscaler's
+// stabilization windows, then its scaling policies and bounds (KEP-853). The spec
+// has its defaults, and current is within its bounds.
+func (h *History) Decide(spec *autoscalingv2.HorizontalPodAutoscalerSpec, current, asked int32, now time.Time) Decision {
+	h.recommendations = append(dropExpired(h.recommendations, now), timedCount{now, asked})
+	var stable, slowest, fastest int32
+	if b := spec.Behavior; b != nil && b.ScaleUp != nil && b.ScaleDown != nil {
+		lowest, _ := h.rangeWithin(windowOf(b.ScaleUp, 0), now)
+		_, highest := h.rangeWithin(windowOf(b.ScaleDown, scaleDownWindow), now)
+		stable = min(max(current, lowest), highest)
+		slowest, fastest = current-h.allowedChange(b.ScaleDown, -1, current, now), roundUp(float64(current)+float64(h.allowedChange(b.ScaleUp, 1, current, now)))
+	} else { // as before there was a behavior: to the double, or to four, in each round
+		_, stable = h.rangeWithin(scaleDownWindow, now)
+		fastest = roundUp(max(2*float64(current), 4))
 	}
-	return n
+	least := ptr.Deref(spec.MinReplicas, 1)
+	d := Decision{Replicas: min(max(stable, slowest, least), fastest, spec.MaxReplicas)}
+	d.IsLimited = d.Replicas != stable
+	switch {
+	case stable == asked:
+		d.Stabilized = Reason{"ReadyForNewScale", "recommended size matches current size"}
+	case stable < asked:
+		d.Stabilized = Reason{"ScaleUpStabilized", "recent recommendations were lower than current one, applying the lowest recent recommendation"}
+	default:
+		d.Stabilized = Reason{"ScaleDownStabilized", "recent recommendations were higher than current one, applying the highest recent recommendation"}
+	}
+	switch {
+	case !d.IsLimited:
+		d.Limit = Reason{"DesiredWithinRange", "the desired count is within the acceptable range"}
+	case d.Replicas < stable && d.Replicas == spec.MaxReplicas:
+		d.Limit = Reason{"TooManyReplicas", "the desired replica count is more than the maximum replica count"}
+	case d.Replicas < stable:
+		d.Limit = Reason{"ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate"}
+	case d.Replicas == least:
+		d.Limit = Reason{"TooFewReplicas", "the desired replica count is less than the minimum replica count"}
+	default:
+		d.Limit = Reason{"ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate"}
+	}
+	return d
 }
 
-func scaleUpLimit(h *History, current int32, r autoscalingv2.HPAScalingRules, now time.Time) int32 {
-	return limitByPolicies(r, current, func(p autoscalingv2.HPAScalingPolicy) int32 {
-		start := current - sumChanges(h.ScaleUps, p.PeriodSeconds, now) + sumChanges(h.ScaleDowns, p.PeriodSeconds, now)
-		if p.Type == autoscalingv2.PodsScalingPolicy {
-			return start + p.Value
-		}
-		return int32(math.Ceil(float64(start) * (1 + float64(p.Value)/100)))
-	}, true)
+func windowOf(r *autoscalingv2.HPAScalingRules, otherwise time.Duration) time.Duration {
+	if r.StabilizationWindowSeconds == nil {
+		return otherwise
+	}
+	return time.Duration(*r.StabilizationWindowSeconds) * time.Second
 }
 
-func scaleDownLimit(h *History, current int32, r autoscalingv2.HPAScalingRules, now time.Time) int32 {
-	return limitByPolicies(r, current, func(p autoscalingv2.HPAScalingPolicy) int32 {
-		start := current - sumChanges(h.ScaleUps, p.PeriodSeconds, now) + sumChanges(h.ScaleDowns, p.PeriodSeconds, now)
-		if p.Type == autoscalingv2.PodsScalingPolicy {
-			return start - p.Value
+// rangeWithin returns the lowest and highest of the newest recommendation and those
+// within the window.
+func (h *History) rangeWithin(window time.Duration, now time.Time) (lowest, highest int32) {
+	lowest = h.recommendations[len(h.recommendations)-1].n
+	highest = lowest
+	for _, r := range h.recommendations {
+		if now.Sub(r.at) < window {
+			lowest, highest = min(lowest, r.n), max(highest, r.n)
 		}
-		return int32(float64(start) * (1 - float64(p.Value)/100))
-	}, false)
+	}
+	return lowest, highest
 }
 
-// limitByPolicies returns the number that the selected scaling policy allows:
-// the one with the largest change, or the smallest, or the present number if
-// scaling is disabled.
-func limitByPolicies(r autoscalingv2.HPAScalingRules, current int32, of func(autoscalingv2.HPAScalingPolicy) int32, up bool) int32 {
-	if r.SelectPolicy != nil && *r.SelectPolicy == autoscalingv2.DisabledPolicySelect {
-		return current
+// allowedChange returns by how many pods the selected policy lets the number move
+// now, upwards if direction is 1 and downwards if it is -1.
+func (h *History) allowedChange(r *autoscalingv2.HPAScalingRules, direction float64, current int32, now time.Time) int32 {
+	choice := ptr.Deref(r.SelectPolicy, autoscalingv2.MaxChangePolicySelect)
+	if choice == autoscalingv2.DisabledPolicySelect || len(r.Policies) == 0 {
+		return 0
 	}
-	higher := up == (r.SelectPolicy == nil || *r.SelectPolicy != autoscalingv2.MinChangePolicySelect)
-	out := of(r.Policies[0])
-	for _, p := range r.Policies[1:] {
-		if higher {
-			out = max(out, of(p))
-		} else {
-			out = min(out, of(p))
+	var allowed []float64
+	for _, p := range r.Policies {
+		start := float64(current) // of the policy's period
+		for _, c := range h.changes {
+			if now.Sub(c.at) < time.Duration(p.PeriodSeconds)*time.Second {
+				start -= float64(c.n)
+			}
 		}
+		limit := start + direction*float64(p.Value)
+		if p.Type == autoscalingv2.PercentScalingPolicy { // rounded away from the start, or few pods would never change
+			limit = direction * math.Ceil(direction*start*(1+direction*float64(p.Value)/100))
+		}
+		allowed = append(allowed, direction*(limit-float64(current)))
 	}
-	return out
+	if choice == autoscalingv2.MinChangePolicySelect {
+		return roundUp(slices.Min(allowed))
+	}
+	return roundUp(slices.Max(allowed))
 }

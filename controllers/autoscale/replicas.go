@@ -2,218 +2,277 @@ package autoscale
 
 import (
 	"errors"
+	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	resourcehelper "k8s.io/component-helpers/resource"
 
 	"skein.dev/skein/controllers/pods"
 )
 
-// Usage is the measured usage of one pod, by container.
-type Usage map[string]corev1.ResourceList
-
-// Times after a pod's start in which its CPU usage is ignored, named as
-// upstream's flags.
+// Times after a pod's start in which its CPU usage may be that of starting,
+// named as upstream's flags.
 const (
 	initialReadinessDelay   = 30 * time.Second
 	cpuInitializationPeriod = 5 * time.Minute
 )
 
 var (
-	errNoMetrics = errors.New("no metrics returned from resource metrics API")
-	errNoRequest = errors.New("missing request")
-	errUnknown   = errors.New("metric type is not served here")
+	errNoPods    = errors.New("no pods returned by selector while calculating replica count")
+	errNoSamples = errors.New("did not receive metrics for targeted pods (pods might be unready)")
+	errNoRequest = errors.New("the pods request nothing of which a percentage could be taken")
 )
 
+// Workload is the target of an autoscaler at one moment.
+type Workload struct {
+	Replicas   int32 // that its spec asks for
+	Running    int32 // that its status counts
+	Pods       []*corev1.Pod
+	Tolerances Tolerances
+	Now        time.Time
+}
+
 // Proposal is the number of replicas that one metric asks for, with the metric
-// as the status reports it.
+// as messages name it and as the status reports it.
 type Proposal struct {
 	Replicas int32
+	Metric   string
 	Status   autoscalingv2.MetricStatus
 }
 
-// metricTarget is the target of a resource metric, of whole pods or of one
-// container.
-type metricTarget struct {
-	name      corev1.ResourceName
-	container string // "": all containers
-	spec      autoscalingv2.MetricTarget
-}
-
-func (t *metricTarget) quantityOf(list corev1.ResourceList) int64 {
-	q, ok := list[t.name]
+// Propose computes how many pods one metric asks for.
+func (w Workload) Propose(m *autoscalingv2.MetricSpec, samples Samples) (p Proposal, err error) {
+	p.Status.Type = m.Type
+	var current autoscalingv2.MetricValueStatus
 	switch {
-	case !ok:
-		return -1
-	case t.name == corev1.ResourceCPU:
-		return q.MilliValue()
+	case m.Resource != nil:
+		p.Metric = describeResource(m.Resource.Name, "resource", m.Resource.Target)
+		p.Replicas, current, err = w.proposeByPods(podMetric{resource: m.Resource.Name, target: m.Resource.Target}, samples)
+		p.Status.Resource = &autoscalingv2.ResourceMetricStatus{Name: m.Resource.Name, Current: current}
+	case m.ContainerResource != nil:
+		s := m.ContainerResource
+		p.Metric = describeResource(s.Name, "container resource", s.Target)
+		p.Replicas, current, err = w.proposeByPods(podMetric{resource: s.Name, container: s.Container, target: s.Target}, samples)
+		p.Status.ContainerResource = &autoscalingv2.ContainerResourceMetricStatus{Name: s.Name, Container: s.Container, Current: current}
+	case m.Pods != nil && m.Pods.Target.AverageValue != nil:
+		p.Metric = "pods metric " + m.Pods.Metric.Name
+		p.Replicas, current, err = w.proposeByPods(podMetric{target: m.Pods.Target}, samples)
+		p.Status.Pods = &autoscalingv2.PodsMetricStatus{Metric: m.Pods.Metric, Current: current}
+	case m.Object != nil:
+		target := m.Object.Target
+		if target.Type == autoscalingv2.ValueMetricType { // it alone may have both values
+			target.AverageValue = nil
+		}
+		p.Metric = m.Object.DescribedObject.Kind + " metric " + m.Object.Metric.Name
+		p.Replicas, current, err = w.proposeByTotal(target, samples)
+		p.Status.Object = &autoscalingv2.ObjectMetricStatus{Metric: m.Object.Metric, DescribedObject: m.Object.DescribedObject, Current: current}
+	case m.External != nil:
+		p.Metric = "external metric " + m.External.Metric.Name
+		p.Replicas, current, err = w.proposeByTotal(m.External.Target, samples)
+		p.Status.External = &autoscalingv2.ExternalMetricStatus{Metric: m.External.Metric, Current: current}
 	default:
-		return q.Value()
+		err = errNoSource
 	}
+	return p, err
 }
 
-// usageOf adds up a pod's usage, -1 if it is not known.
-func (t *metricTarget) usageOf(f Usage) int64 {
-	sum := int64(0)
-	for name, list := range f {
-		if t.container != "" && name != t.container {
-			continue
-		}
-		n := t.quantityOf(list)
-		if n < 0 {
-			return -1
-		}
-		sum += n
+func describeResource(name corev1.ResourceName, source string, t autoscalingv2.MetricTarget) string {
+	if t.AverageValue != nil {
+		return fmt.Sprintf("%s resource", name)
 	}
-	if len(f) == 0 {
-		return -1
-	}
-	return sum
+	return fmt.Sprintf("%s %s utilization (percentage of request)", name, source)
 }
 
-// requestOf adds up a pod's requests.
-func (t *metricTarget) requestOf(p *corev1.Pod) (int64, error) {
-	sum := int64(0)
-	for _, c := range p.Spec.Containers {
-		if t.container != "" && c.Name != t.container {
+// proposeByTotal computes the replicas for a metric that is not measured at pods,
+// and so has a value without them: the sum of its samples.
+func (w Workload) proposeByTotal(t autoscalingv2.MetricTarget, samples Samples) (int32, autoscalingv2.MetricValueStatus, error) {
+	var total float64
+	for _, s := range samples {
+		total += float64(s.Value)
+	}
+	var current autoscalingv2.MetricValueStatus
+	if t.AverageValue != nil {
+		each := float64(milliValue(*t.AverageValue))
+		current.AverageValue = newMilliQuantity(math.Ceil(total/float64(max(w.Running, 1))), resource.DecimalSI)
+		if w.Running > 0 && w.Tolerances.containsRatio(total/(each*float64(w.Running))) {
+			return w.Running, current, nil
+		}
+		return roundUp(total / each), current, nil
+	}
+	if t.Value == nil {
+		return 0, current, errNoSource
+	}
+	current.Value = newMilliQuantity(total, resource.DecimalSI)
+	ratio := total / float64(milliValue(*t.Value))
+	switch {
+	case w.Replicas == 0:
+		return roundUp(ratio), current, nil
+	case w.Tolerances.containsRatio(ratio):
+		return w.Replicas, current, nil
+	case len(w.Pods) == 0:
+		return 0, current, errNoPods
+	}
+	ready := 0
+	for _, p := range w.Pods {
+		if p.Status.Phase == corev1.PodRunning && pods.Ready(p) {
+			ready++
+		}
+	}
+	return roundUp(ratio * float64(ready)), current, nil
+}
+
+// podMetric is a metric of which each pod has a value.
+type podMetric struct {
+	resource  corev1.ResourceName // "": a custom metric
+	container string              // "": all containers
+	target    autoscalingv2.MetricTarget
+}
+
+// podGroup sums up some pods. The basis of a pod is its request, or the target's
+// value if that is no percentage.
+type podGroup struct {
+	count       int
+	used, basis float64
+}
+
+func (g *podGroup) add(other podGroup) {
+	g.count, g.used, g.basis = g.count+other.count, g.used+other.used, g.basis+other.basis
+}
+
+// ratioOf returns how many times the target the pods use. Percentages and averages
+// are cut to whole numbers, as the status shows them.
+func (m podMetric) ratioOf(g podGroup) float64 {
+	if m.target.AverageValue != nil {
+		return math.Trunc(g.used/float64(g.count)) / float64(milliValue(*m.target.AverageValue))
+	}
+	return math.Trunc(g.used*100/g.basis) / float64(*m.target.AverageUtilization)
+}
+
+// proposeByPods computes the replicas for a metric of pods. Those without a usable
+// sample count against the direction of the change: as idle when scaling up, as
+// fully used when scaling down.
+func (w Workload) proposeByPods(m podMetric, samples Samples) (int32, autoscalingv2.MetricValueStatus, error) {
+	var current autoscalingv2.MetricValueStatus
+	measured, unready, missing, err := w.groupPods(m, samples)
+	if err != nil {
+		return 0, current, err
+	}
+	format := resource.DecimalSI
+	if m.resource == corev1.ResourceMemory {
+		format = resource.BinarySI
+	}
+	current.AverageValue = newMilliQuantity(measured.used/float64(measured.count), format)
+	if m.target.AverageValue == nil {
+		current.AverageUtilization = new(roundUp(math.Trunc(measured.used * 100 / measured.basis)))
+		missing.used = missing.basis * float64(max(100, *m.target.AverageUtilization)) / 100
+	} else {
+		missing.used = missing.basis
+	}
+	ratio, all := m.ratioOf(measured), measured
+	if ratio > 1 {
+		missing.used = 0
+		all.add(unready)
+	}
+	if ratio != 1 {
+		all.add(missing)
+	}
+	cautious := m.ratioOf(all)
+	replicas := roundUp(cautious * float64(all.count))
+	turned := (ratio < 1) != (cautious < 1) || cautious < 1 && replicas > w.Replicas || cautious > 1 && replicas < w.Replicas
+	if w.Tolerances.containsRatio(cautious) || all.count > measured.count && turned {
+		return w.Replicas, current, nil
+	}
+	return replicas, current, nil
+}
+
+// groupPods sums up the pods that have a usable sample, those that are starting, and
+// those without a sample. It fails if there are none of the first.
+func (w Workload) groupPods(m podMetric, samples Samples) (measured, unready, missing podGroup, err error) {
+	if len(w.Pods) == 0 {
+		return measured, unready, missing, errNoPods
+	}
+	for _, p := range w.Pods {
+		if p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed {
 			continue
 		}
-		n := t.quantityOf(c.Resources.Requests)
-		if n < 0 {
-			return 0, errNoRequest
+		basis, err := m.basisOf(p)
+		if err != nil {
+			return measured, unready, missing, err
 		}
-		sum += n
+		one := podGroup{count: 1, basis: float64(basis)}
+		switch s, ok := samples[p.Name]; {
+		case p.Status.Phase == corev1.PodPending, ok && m.resource == corev1.ResourceCPU && isStarting(p, s, w.Now):
+			unready.add(one)
+		case !ok:
+			missing.add(one)
+		default:
+			one.used = float64(s.Value)
+			measured.add(one)
+		}
+	}
+	if measured.count == 0 {
+		err = errNoSamples
+	} else if measured.basis == 0 {
+		err = errNoRequest
+	}
+	return measured, unready, missing, err
+}
+
+// basisOf returns the target's value, or the pod's request: its own if it has one
+// (KEP-2837), else the sum of those of its containers and sidecars.
+func (m podMetric) basisOf(p *corev1.Pod) (int64, error) {
+	switch {
+	case m.target.AverageValue != nil:
+		return milliValue(*m.target.AverageValue), nil
+	case m.target.AverageUtilization == nil:
+		return 0, errNoSource
+	case m.container == "" && resourcehelper.IsPodLevelRequestsSet(p):
+		q, ok := resourcehelper.PodRequests(p, resourcehelper.PodResourcesOptions{})[m.resource]
+		if !ok {
+			return 0, fmt.Errorf("missing pod-level request for %s in Pod %s", m.resource, p.Name)
+		}
+		return milliValue(q), nil
+	}
+	sum, found := int64(0), false
+	for i, c := range slices.Concat(p.Spec.Containers, p.Spec.InitContainers) {
+		runs := i < len(p.Spec.Containers) || c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways
+		if !runs || m.container != "" && c.Name != m.container {
+			continue
+		}
+		q, ok := c.Resources.Requests[m.resource]
+		if !ok {
+			return 0, fmt.Errorf("missing request for %s in container %s of Pod %s", m.resource, c.Name, p.Name)
+		}
+		sum, found = sum+milliValue(q), true
+	}
+	if !found {
+		return 0, fmt.Errorf("container %s not found in Pod %s", m.container, p.Name)
 	}
 	return sum, nil
 }
 
-// isUnready reports whether the pod has started so recently that its metrics
-// are not representative yet.
-func (t *metricTarget) isUnready(p *corev1.Pod, now time.Time) bool {
-	c := pods.Condition(p, corev1.PodReady)
-	if p.Status.Phase == corev1.PodPending {
-		return true
-	}
-	if t.name != corev1.ResourceCPU {
-		return false
-	}
-	if c == nil || p.Status.StartTime == nil {
-		return true
-	}
-	if p.Status.StartTime.Add(cpuInitializationPeriod).After(now) {
-		return c.Status == corev1.ConditionFalse || c.LastTransitionTime.After(now.Add(-initialReadinessDelay))
-	}
-	return c.Status == corev1.ConditionFalse && p.Status.StartTime.Add(initialReadinessDelay).After(c.LastTransitionTime.Time)
-}
-
-// proposeReplicas computes how many pods the target asks for. Pods without
-// metrics count against the direction of the change: as if they used their
-// whole request when scaling down, and nothing when scaling up (KEP-117).
-func (t *metricTarget) proposeReplicas(current int32, all []*corev1.Pod, figures map[string]Usage, tolerances Tolerances, now time.Time) (Proposal, error) {
-	var used, base int64 // base: the requests, or the target's value for each pod
-	known, missing, idle := 0, []int64{}, []int64{}
-	share := func(p *corev1.Pod) (int64, error) {
-		if t.spec.AverageUtilization != nil {
-			return t.requestOf(p)
-		}
-		if t.name == corev1.ResourceCPU {
-			return t.spec.AverageValue.MilliValue(), nil
-		}
-		return t.spec.AverageValue.Value(), nil
-	}
-	for _, p := range all {
-		if p.DeletionTimestamp != nil || pods.Finished(p) {
-			continue
-		}
-		n, err := share(p)
-		if err != nil {
-			return Proposal{}, err
-		}
-		u := t.usageOf(figures[p.Name])
-		switch {
-		case t.isUnready(p, now):
-			idle = append(idle, n)
-		case u < 0:
-			missing = append(missing, n)
-		default:
-			known, used, base = known+1, used+u, base+n
-		}
-	}
-	if known == 0 || base == 0 {
-		return Proposal{}, errNoMetrics
-	}
-	goal := 1.0
-	if t.spec.AverageUtilization != nil {
-		goal = float64(*t.spec.AverageUtilization) / 100
-	}
-	ratio := float64(used) / float64(base) / goal
-	out := Proposal{Replicas: current, Status: t.metricStatus(used, base, known)}
-	count := known
-	if ratio > 1 {
-		count += addValues(&base, idle) // pods that have just started will take their share
-	}
+// isStarting reports whether a sample of CPU may show what the pod needed to start.
+func isStarting(p *corev1.Pod, s Sample, now time.Time) bool {
+	ready := pods.Condition(p, corev1.PodReady)
 	switch {
-	case len(missing) == 0:
-	case ratio < 1:
-		for _, n := range missing {
-			used += int64(math.Ceil(float64(n) * max(1, goal)))
-		}
-		count += addValues(&base, missing)
-	case ratio > 1:
-		count += addValues(&base, missing)
+	case ready == nil || p.Status.StartTime == nil:
+		return true
+	case now.Sub(p.Status.StartTime.Time) < cpuInitializationPeriod:
+		return ready.Status == corev1.ConditionFalse || s.Since.Before(ready.LastTransitionTime.Time)
+	default: // only if it has never been ready
+		return ready.Status == corev1.ConditionFalse && ready.LastTransitionTime.Sub(p.Status.StartTime.Time) < initialReadinessDelay
 	}
-	after := float64(used) / float64(base) / goal
-	if tolerances.containsRatio(ratio) || tolerances.containsRatio(after) || (ratio < 1) != (after < 1) {
-		return out, nil
-	}
-	want := int32(math.Ceil(after * float64(count)))
-	if (ratio < 1 && want > current) || (ratio > 1 && want < current) {
-		return out, nil
-	}
-	out.Replicas = want
-	return out, nil
 }
 
-func addValues(base *int64, more []int64) int {
-	for _, n := range more {
-		*base += n
-	}
-	return len(more)
-}
+// roundUp returns the next whole number that can be a count of replicas.
+func roundUp(x float64) int32 { return int32(min(max(math.Ceil(x), 0), math.MaxInt32)) }
 
-func (t *metricTarget) metricStatus(used, base int64, known int) autoscalingv2.MetricStatus {
-	avg := resource.NewQuantity(used/int64(known), resource.BinarySI)
-	if t.name == corev1.ResourceCPU {
-		avg = resource.NewMilliQuantity(used/int64(known), resource.DecimalSI)
-	}
-	v := autoscalingv2.MetricValueStatus{AverageValue: avg}
-	if t.spec.AverageUtilization != nil {
-		v.AverageUtilization = new(int32(used * 100 / base))
-	}
-	if t.container != "" {
-		return autoscalingv2.MetricStatus{Type: autoscalingv2.ContainerResourceMetricSourceType, ContainerResource: &autoscalingv2.ContainerResourceMetricStatus{
-			Name: t.name, Container: t.container, Current: v,
-		}}
-	}
-	return autoscalingv2.MetricStatus{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricStatus{Name: t.name, Current: v}}
-}
-
-// ProposeReplicas computes how many pods one metric of an autoscaler asks for.
-func ProposeReplicas(m *autoscalingv2.MetricSpec, current int32, all []*corev1.Pod, figures map[string]Usage, tolerances Tolerances, now time.Time) (Proposal, error) {
-	var t metricTarget
-	switch {
-	case m.Resource != nil:
-		t = metricTarget{name: m.Resource.Name, spec: m.Resource.Target}
-	case m.ContainerResource != nil:
-		t = metricTarget{name: m.ContainerResource.Name, container: m.ContainerResource.Container, spec: m.ContainerResource.Target}
-	default: // Pods, Object and External need the custom metrics APIs
-		return Proposal{}, errUnknown
-	}
-	if t.spec.AverageUtilization == nil && t.spec.AverageValue == nil {
-		return Proposal{}, errUnknown
-	}
-	return t.proposeReplicas(current, all, figures, tolerances, now)
+func newMilliQuantity(x float64, format resource.Format) *resource.Quantity {
+	const most = 1 << 62 // a float64 cannot tell the largest int64 from an overflow
+	return resource.NewMilliQuantity(int64(min(max(x, -most), most)), format)
 }
