@@ -24,6 +24,7 @@ include mk/conformance.mk
 include mk/clients.mk
 include mk/ecosystem.mk
 include mk/storage.mk
+include mk/autoscaling.mk
 include mk/gateway.mk
 
 build: deps programs ## build bin/skein with its programs
