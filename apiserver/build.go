@@ -185,9 +185,13 @@ func (s *Server) newAccess() (*access.Access, error) {
 // newAdmission makes the admission chain. It reads CustomResourceDefinitions through a
 // function: their server is built later, because it is admitted by this chain, too.
 func (s *Server) newAdmission(c *genericapiserver.RecommendedConfig) (admission.Interface, error) {
+	autoscalers, err := s.newVerticalReader()
+	if err != nil {
+		return nil, err
+	}
 	return plugins.New(s.requestContext, plugins.Config{
 		Choice:  s.cfg.pluginChoice(),
-		Objects: s.objects, Kinds: s.cfg.Kinds,
+		Objects: s.objects, Kinds: s.cfg.Kinds, VerticalAutoscalers: autoscalers,
 		CRDs:   func() ([]*apiextensionsv1.CustomResourceDefinition, error) { return s.crds.List(labels.Everything()) },
 		Client: c.LoopbackClientConfig, Informers: s.Informers,
 		Authorizer: s.access.Authorizer, RBAC: s.access.RBAC, Version: c.EffectiveVersion, PodCIDRs: s.cfg.PodCIDRs,

@@ -56,6 +56,9 @@ type Config struct {
 	// collector runs. Nil, or where it returns nil: the collector watches the
 	// metadata itself.
 	Monitor func(schema.GroupVersionResource) cache.SharedIndexInformer
+	// Definitions is the informer of CustomResourceDefinitions, which its owner runs. Without it
+	// or Monitor there is no vertical autoscaler.
+	Definitions cache.SharedIndexInformer
 	// RootCA has the authorities published as kube-root-ca.crt in every
 	// namespace; nil: not published.
 	RootCA *trust.Bundle

@@ -1,6 +1,7 @@
 package controllers
 
 import (
+	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -37,6 +38,7 @@ import (
 	"skein.dev/skein/controllers/servicecidr"
 	"skein.dev/skein/controllers/statefulset"
 	"skein.dev/skein/controllers/ttlafterfinished"
+	"skein.dev/skein/controllers/vertical"
 	"skein.dev/skein/controllers/volumebinder"
 )
 
@@ -139,7 +141,17 @@ func (c *Config) listMakers() []maker {
 			return gc.New(a.Kit, a.Metadata, c.Monitor)
 		}},
 	}
-	return append(all, c.listAuthorityMakers()...)
+	return slices.Concat(all, c.listAuthorityMakers(), c.listAutoscalerMakers())
+}
+
+// listAutoscalerMakers returns the autoscalers that need more than the API.
+func (c *Config) listAutoscalerMakers() (all []maker) {
+	if c.Definitions != nil && c.Monitor != nil {
+		all = append(all, maker{name: "vertical-pod-autoscaler-controller", account: "vertical-pod-autoscaler", make: func(a Access) (run.Controller, error) {
+			return vertical.New(a.Kit, vertical.Kinds{Definitions: c.Definitions, Monitor: c.Monitor})
+		}})
+	}
+	return all
 }
 
 // The resource of certificate requests, and the account of their controllers.

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes/fake"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/events"
 
 	"skein.dev/skein/api/component"
@@ -51,6 +52,7 @@ func TestEachControllerIsAUserThatMayWriteWhatItDeclares(t *testing.T) {
 	none := func() *csr.Authority { return nil }
 	cfg := Config{
 		Members: membertest.New(), RootCA: trust.New([]byte("root")), ClientCA: none, ServingCA: none,
+		Definitions: cache.NewSharedIndexInformer(nil, nil, 0, nil), Monitor: func(schema.GroupVersionResource) cache.SharedIndexInformer { return nil },
 		Serves: func(schema.GroupResource) bool { return true },
 	}
 	client := fake.NewClientset()

@@ -132,7 +132,8 @@ func controllerNames() [][]string {
 		{"legacy-serviceaccount-token-cleaner-controller", "legacy-service-account-token-cleaner"},
 		{"validatingadmissionpolicy-status-controller"},
 		{"volumeattributesclass-protection-controller"},
-		{"networkpolicy-selector-controller"}, // ours alone
+		{"networkpolicy-selector-controller"},  // ours alone
+		{"vertical-pod-autoscaler-controller"}, // upstream: programs of their own
 		{"service-cidr-controller"},
 		{"storage-version-migrator-controller", "svm"},
 		{"selinux-warning-controller"},

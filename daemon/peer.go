@@ -393,7 +393,7 @@ func (p *peer) makeControllers(ctx context.Context) error {
 	p.control, err = controllers.New(controllers.Config{
 		Selection: selection, ClientCA: p.keyring.signingAuthority(identity.Clients), ServingCA: p.keyring.signingAuthority(identity.Serving),
 		As: kits.accessByUser(ctx), Log: p.log.With("component", "controllers"), Members: p.pool, Monitor: p.api.MetadataInformer, RootCA: p.keyring.trusted[identity.Serving],
-		Losses: losses{p.store}, FencingTime: p.FencingTime,
+		Losses: losses{p.store}, FencingTime: p.FencingTime, Definitions: p.api.Definitions(),
 		Serves: p.api.Serves, MinRevision: p.assignedAt, MintToken: p.api.MintToken,
 	})
 	return err

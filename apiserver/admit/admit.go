@@ -58,6 +58,8 @@ type Config struct {
 	PodCIDRs []netip.Prefix
 	// VIP returns the virtual address of the API, which no pool or Service may have; it may be nil.
 	VIP func() netip.Addr
+	// VerticalAutoscalers yields those of a namespace; it may be nil.
+	VerticalAutoscalers func(namespace string) iter.Seq[runtime.Object]
 	// Plugins enables and disables plugins.
 	Plugins Plugins
 }
@@ -82,6 +84,7 @@ func (c *Config) listRules() []*rule {
 	return []*rule{
 		{plugin: "NamespaceLifecycle", mutate: c.namespaceLifecycle, operations: all},
 		{plugin: "LimitRanger", mutate: c.defaultLimits, validate: c.checkLimits, operations: both},
+		{plugin: "VerticalPodAutoscaler", mutate: c.applyRecommendation, validate: c.checkVerticalAutoscaler, operations: both}, // upstream: a webhook
 		{plugin: "ServiceAccount", mutate: c.serviceAccount, operations: create},
 		{plugin: "NodeRestriction", mutate: c.nodeRestriction, operations: all},
 		{plugin: "TaintNodesByCondition", mutate: taintNodesByCondition, operations: create},

@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"iter"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -17,6 +18,7 @@ import (
 	noopoteltrace "go.opentelemetry.io/otel/trace/noop"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/admission/initializer"
@@ -65,6 +67,8 @@ type Config struct {
 	PodCIDRs []netip.Prefix
 	// VIP returns the virtual address of the API.
 	VIP func() netip.Addr
+	// VerticalAutoscalers yields those of a namespace; it may be nil.
+	VerticalAutoscalers func(namespace string) iter.Seq[runtime.Object]
 }
 
 // builder makes the plugins of upstream's.
@@ -99,7 +103,7 @@ func New(ctx context.Context, c Config) (admission.Interface, error) {
 	rationed.always = files[quotaPlugin] != nil // it may limit what no quota names
 	chosen := []admission.Interface{admit.Chain(admit.Config{
 		Reader: c.Objects, Authorizer: c.Authorizer, RBAC: c.RBAC, Resource: b.resourceOf, PodSecurity: security, Plugins: plugins,
-		PodCIDRs: c.PodCIDRs, VIP: c.VIP,
+		PodCIDRs: c.PodCIDRs, VIP: c.VIP, VerticalAutoscalers: c.VerticalAutoscalers,
 	})}
 	for _, p := range []struct {
 		name string

@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/runtime/serializer/json"
 	"k8s.io/apiserver/pkg/registry/generic"
 	kstorage "k8s.io/apiserver/pkg/storage"
 	"k8s.io/apiserver/pkg/storage/storagebackend"
@@ -93,6 +94,13 @@ func StorePrefix(r schema.GroupResource) string { return Root + keyPrefix(r) + "
 // kind.
 func (o *Options) Metadata(r schema.GroupResource, kind metav1.TypeMeta) *storage.Metadata {
 	return storage.NewMetadata(o.storageConfig(r, keyPrefix(r)), kind)
+}
+
+// Typed returns a storage for reading the objects of a custom resource into a Go type.
+func (o *Options) Typed(r schema.GroupResource, newObject func() runtime.Object) (*storage.Storage, error) {
+	c, unknown := o.storageConfig(r, keyPrefix(r)), runtime.NewScheme() // what no scheme knows is decoded as it is
+	c.Codec, c.New = json.NewSerializerWithOptions(json.DefaultMetaFactory, unknown, unknown, json.SerializerOptions{}), newObject
+	return storage.New(c)
 }
 
 // storageConfig returns the configuration that all readers of r share.
