@@ -52,7 +52,7 @@ var allowed = map[string][]string{
 var pure = map[string]bool{
 	"api/fencing": true, "api/fencing/rule": true, "gossip/view": true, "ingress/gateway": true, "ingress/route": true, "kubelet/admission": true, "kubelet/allocation": true, "kubelet/hostport": true, "kubelet/lifecycle": true,
 	"kubelet/nodestatus": true, "kubelet/pressure": true, "policy/render": true, "proxy/owner": true, "proxy/render": true, "raftstore/decide": true, "raftstore/fsm": true,
-	"sched/decide": true, "api/vertical": true,
+	"sched/decide": true, "api/vertical": true, "controllers/nodegroup/plan": true,
 }
 
 var impure = []string{"net", "os", "os/exec", "log/slog"}

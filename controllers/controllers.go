@@ -23,6 +23,7 @@ import (
 	"skein.dev/skein/api/trust"
 	"skein.dev/skein/controllers/accounttoken"
 	"skein.dev/skein/controllers/csr"
+	"skein.dev/skein/controllers/nodegroup"
 	"skein.dev/skein/controllers/nodelifecycle"
 	"skein.dev/skein/controllers/run"
 )
@@ -59,6 +60,8 @@ type Config struct {
 	// Definitions is the informer of CustomResourceDefinitions, which its owner runs. Without it
 	// or Monitor there is no vertical autoscaler.
 	Definitions cache.SharedIndexInformer
+	// NodeGroups configures the cluster autoscaler; nil: there is none.
+	NodeGroups *nodegroup.Config
 	// RootCA has the authorities published as kube-root-ca.crt in every
 	// namespace; nil: not published.
 	RootCA *trust.Bundle

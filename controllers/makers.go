@@ -26,6 +26,7 @@ import (
 	"skein.dev/skein/controllers/migration"
 	"skein.dev/skein/controllers/namespace"
 	"skein.dev/skein/controllers/networkpolicy"
+	"skein.dev/skein/controllers/nodegroup"
 	"skein.dev/skein/controllers/nodelifecycle"
 	"skein.dev/skein/controllers/podgc"
 	"skein.dev/skein/controllers/policystatus"
@@ -149,6 +150,11 @@ func (c *Config) listAutoscalerMakers() (all []maker) {
 	if c.Definitions != nil && c.Monitor != nil {
 		all = append(all, maker{name: "vertical-pod-autoscaler-controller", account: "vertical-pod-autoscaler", make: func(a Access) (run.Controller, error) {
 			return vertical.New(a.Kit, vertical.Kinds{Definitions: c.Definitions, Monitor: c.Monitor})
+		}})
+	}
+	if c.NodeGroups != nil {
+		all = append(all, maker{name: "cluster-autoscaler-controller", account: "cluster-autoscaler-controller", needs: "nodegroups.mesh.skein.dev", make: func(a Access) (run.Controller, error) {
+			return nodegroup.New(a.Kit, *c.NodeGroups)
 		}})
 	}
 	return all

@@ -17,6 +17,7 @@ import (
 	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver/bootstrap"
 	"skein.dev/skein/controllers/csr"
+	"skein.dev/skein/controllers/nodegroup"
 )
 
 // rules returns the permissions that the bootstrap roles give to a controller's user.
@@ -53,7 +54,7 @@ func TestEachControllerIsAUserThatMayWriteWhatItDeclares(t *testing.T) {
 	cfg := Config{
 		Members: membertest.New(), RootCA: trust.New([]byte("root")), ClientCA: none, ServingCA: none,
 		Definitions: cache.NewSharedIndexInformer(nil, nil, 0, nil), Monitor: func(schema.GroupVersionResource) cache.SharedIndexInformer { return nil },
-		Serves: func(schema.GroupResource) bool { return true },
+		NodeGroups: &nodegroup.Config{}, Serves: func(schema.GroupResource) bool { return true },
 	}
 	client := fake.NewClientset()
 	access := Access{Kit: component.Kit{Client: client, Informers: informers.NewSharedInformerFactory(client, 0), Recorder: &events.FakeRecorder{}}}

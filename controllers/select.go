@@ -134,6 +134,7 @@ func controllerNames() [][]string {
 		{"volumeattributesclass-protection-controller"},
 		{"networkpolicy-selector-controller"},  // ours alone
 		{"vertical-pod-autoscaler-controller"}, // upstream: programs of their own
+		{"cluster-autoscaler-controller"},      // likewise
 		{"service-cidr-controller"},
 		{"storage-version-migrator-controller", "svm"},
 		{"selinux-warning-controller"},

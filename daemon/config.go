@@ -50,6 +50,7 @@ type Config struct {
 	CgroupParent    string   // all cgroups of this peer are made below it
 	Scheduler       bool     // whether this peer may schedule
 	Controllers     []string // which controllers run while this peer has their role, as kube-controller-manager reads it
+	ProvidersDir    string   // where the providers of node groups are; below DataDir if empty
 	EvictionHard    []string // as upstream's flag has them: "signal<amount"; upstream's own if empty
 	ImageHigh       int      // percentage of the images' disk from which on unused ones go
 	PodMaxPIDs      int64    // processes of one pod; 0: a share of what the machine can have, -1: any number
@@ -120,6 +121,7 @@ func (c *Config) addMachineFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Kubeconfig, "kubeconfig-out", c.Kubeconfig, "where the administrator's kubeconfig is written")
 	fs.BoolVar(&c.Scheduler, "scheduler", c.Scheduler, "whether this peer may be the one that schedules")
 	fs.StringSliceVar(&c.Controllers, "controllers", c.Controllers, `controllers to run: "*" all that are on by default, "name" this one, "-name" not this one`)
+	fs.StringVar(&c.ProvidersDir, "providers-dir", c.ProvidersDir, "directory of what makes and deletes the machines of node groups (default: providers in the data directory)")
 	fs.StringVar(&c.CgroupParent, "cgroup-parent", c.CgroupParent, "cgroup below which this peer makes its own")
 	fs.StringVar(&c.LogLevel, "log-level", c.LogLevel, "debug, info, warn or error")
 }
@@ -205,7 +207,7 @@ func (c *Config) Complete() error {
 	if errs := validation.IsDNS1123Subdomain(c.Name); len(errs) > 0 {
 		return fmt.Errorf("name %q: %s", c.Name, errs[0])
 	}
-	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.VolumesDir, &c.AccessLog, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig} {
+	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.ProvidersDir, &c.VolumesDir, &c.AccessLog, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig} {
 		if *dir == "" {
 			continue // filepath.Abs would make it the working directory
 		}
@@ -355,7 +357,7 @@ func setFlag(fs *pflag.FlagSet, key string, value any) error {
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "history-copies", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "proxy-mode", "service-node-port-range", "vip"}
+	return []string{"access-log", "history-copies", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "service-node-port-range", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

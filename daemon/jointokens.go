@@ -53,6 +53,14 @@ func (t *joinTokens) createToken(ctx context.Context, uses int, ttl time.Duratio
 	return token, err
 }
 
+// joinAddress returns where a machine is told to join.
+func (t *joinTokens) joinAddress() string {
+	if vip := describeVIP(t.store.Local(), t.port); vip != nil && vip.Peer != "" {
+		return vip.Address // good for as long as a token is
+	}
+	return t.at
+}
+
 // tokenTxn returns what stores r if its key is at mod.
 func tokenTxn(mod store.Revision, r identity.TokenRecord) (store.Txn, error) {
 	raw, err := json.Marshal(r)
@@ -164,11 +172,7 @@ func (t *joinTokens) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		var token identity.Token
 		token, err = t.createToken(r.Context(), uses, ttl, tokenClass{worker: r.URL.Query().Get("worker") == "true", witness: r.URL.Query().Get("witness") == "true"})
-		reply := identity.NewTokenReply{Token: token.String(), Address: t.at}
-		if vip := describeVIP(t.store.Local(), t.port); vip != nil && vip.Peer != "" {
-			reply.Address = vip.Address // good for as long as the token is
-		}
-		answer = reply
+		answer = identity.NewTokenReply{Token: token.String(), Address: t.joinAddress()}
 	case http.MethodDelete:
 		if err = t.revokeToken(r.Context(), r.URL.Query().Get("id")); err == nil {
 			answer, err = t.listTokens(r.Context())

@@ -388,12 +388,16 @@ func (p *peer) makeControllers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	groups, err := p.configureNodeGroups(ctx)
+	if err != nil {
+		return err
+	}
 	kits := p.newKits()
 	p.controlMetrics = kits.metrics
 	p.control, err = controllers.New(controllers.Config{
 		Selection: selection, ClientCA: p.keyring.signingAuthority(identity.Clients), ServingCA: p.keyring.signingAuthority(identity.Serving),
 		As: kits.accessByUser(ctx), Log: p.log.With("component", "controllers"), Members: p.pool, Monitor: p.api.MetadataInformer, RootCA: p.keyring.trusted[identity.Serving],
-		Losses: losses{p.store}, FencingTime: p.FencingTime, Definitions: p.api.Definitions(),
+		Losses: losses{p.store}, FencingTime: p.FencingTime, Definitions: p.api.Definitions(), NodeGroups: groups,
 		Serves: p.api.Serves, MinRevision: p.assignedAt, MintToken: p.api.MintToken,
 	})
 	return err

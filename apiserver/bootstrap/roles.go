@@ -122,16 +122,7 @@ func componentAccess() (a Access) {
 		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),
 		newRule("networking.k8s.io", resourceNames("ingresses", "ingressclasses"), readVerbs()...),
 		newRule("mesh.skein.dev", resourceNames("addresspools"), readVerbs()...))
-	role("system:skein-vertical-autoscaler", accountSubjects("vertical-pod-autoscaler"),
-		newRule("autoscaling.k8s.io", resourceNames("verticalpodautoscalers"), readVerbs()...),
-		newRule("autoscaling.k8s.io", resourceNames("verticalpodautoscalers/status"), "patch"),
-		newRule("autoscaling.k8s.io", resourceNames("verticalpodautoscalercheckpoints"), "list", "create", "patch", "delete"),
-		newRule("metrics.k8s.io", resourceNames("pods"), "list"),
-		newRule("", resourceNames("limitranges"), "list"),
-		newRule("", resourceNames("pods/resize"), "patch"),
-		newRule("", resourceNames("pods/eviction"), "create"),
-		newRule(rbacv1.GroupName, resourceNames("clusterrolebindings"), "list"), // is upstream's installed?
-		record)
+	addAutoscalerRoles(role, record)
 	role("system:skein-announcer", userSubject("system:skein-announcer"),
 		newRule("", resourceNames("services", "nodes"), readVerbs()...),
 		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),

@@ -19,6 +19,6 @@ func All() []registry.Kind {
 		ValidatingAdmissionPolicy(), ValidatingAdmissionPolicyBinding(), MutatingAdmissionPolicy(), MutatingAdmissionPolicyBinding(),
 		FlowSchema(), PriorityLevelConfiguration(),
 		ResourceClaim(), ResourceClaimTemplate(), ResourceSlice(), DeviceClass(), DeviceTaintRule(),
-		Peer(), AddressPool(),
+		Peer(), AddressPool(), NodeGroup(),
 	}
 }

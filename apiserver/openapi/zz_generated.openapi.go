@@ -739,9 +739,16 @@ func GetOpenAPIDefinitions(ref common.ReferenceCallback) map[string]common.OpenA
 		v1alpha1.AddressPool{}.OpenAPIModelName():                                    schema_skein_api_mesh_v1alpha1_AddressPool(ref),
 		v1alpha1.AddressPoolList{}.OpenAPIModelName():                                schema_skein_api_mesh_v1alpha1_AddressPoolList(ref),
 		v1alpha1.AddressPoolSpec{}.OpenAPIModelName():                                schema_skein_api_mesh_v1alpha1_AddressPoolSpec(ref),
+		v1alpha1.Machine{}.OpenAPIModelName():                                        schema_skein_api_mesh_v1alpha1_Machine(ref),
+		v1alpha1.NodeGroup{}.OpenAPIModelName():                                      schema_skein_api_mesh_v1alpha1_NodeGroup(ref),
+		v1alpha1.NodeGroupList{}.OpenAPIModelName():                                  schema_skein_api_mesh_v1alpha1_NodeGroupList(ref),
+		v1alpha1.NodeGroupSpec{}.OpenAPIModelName():                                  schema_skein_api_mesh_v1alpha1_NodeGroupSpec(ref),
+		v1alpha1.NodeGroupStatus{}.OpenAPIModelName():                                schema_skein_api_mesh_v1alpha1_NodeGroupStatus(ref),
+		v1alpha1.NodeTemplate{}.OpenAPIModelName():                                   schema_skein_api_mesh_v1alpha1_NodeTemplate(ref),
 		v1alpha1.Peer{}.OpenAPIModelName():                                           schema_skein_api_mesh_v1alpha1_Peer(ref),
 		v1alpha1.PeerList{}.OpenAPIModelName():                                       schema_skein_api_mesh_v1alpha1_PeerList(ref),
 		v1alpha1.PeerSpec{}.OpenAPIModelName():                                       schema_skein_api_mesh_v1alpha1_PeerSpec(ref),
+		v1alpha1.ScaleDown{}.OpenAPIModelName():                                      schema_skein_api_mesh_v1alpha1_ScaleDown(ref),
 	}
 }
 
@@ -36894,6 +36901,383 @@ func schema_skein_api_mesh_v1alpha1_AddressPoolSpec(ref common.ReferenceCallback
 	}
 }
 
+func schema_skein_api_mesh_v1alpha1_Machine(ref common.ReferenceCallback) common.OpenAPIDefinition {
+	return common.OpenAPIDefinition{
+		Schema: spec.Schema{
+			SchemaProps: spec.SchemaProps{
+				Description: "Machine is one machine of a group.",
+				Type:        []string{"object"},
+				Properties: map[string]spec.Schema{
+					"name": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Name is that under which it was asked for, or else its ID.",
+							Default:     "",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"id": {
+						SchemaProps: spec.SchemaProps{
+							Description: "ID is the provider's name for it, once the provider lists it.",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"node": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Node is the name of its node, once it has had one.",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"phase": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Phase is Coming, Unregistered, Ready, Unready, Draining, Leaving or Deleting.",
+							Default:     "",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"since": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Since is when the phase began.",
+							Ref:         ref(metav1.Time{}.OpenAPIModelName()),
+						},
+					},
+					"unneededSince": {
+						SchemaProps: spec.SchemaProps{
+							Description: "UnneededSince is since when its pods could do without it.",
+							Ref:         ref(metav1.Time{}.OpenAPIModelName()),
+						},
+					},
+					"message": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Message says why it stays, or what it waits for.",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+				},
+				Required: []string{"name", "phase", "since"},
+			},
+		},
+		Dependencies: []string{
+			metav1.Time{}.OpenAPIModelName()},
+	}
+}
+
+func schema_skein_api_mesh_v1alpha1_NodeGroup(ref common.ReferenceCallback) common.OpenAPIDefinition {
+	return common.OpenAPIDefinition{
+		Schema: spec.Schema{
+			SchemaProps: spec.SchemaProps{
+				Description: "NodeGroup is a number of machines of one sort, which grows when pods find no room and shrinks when machines are not needed.",
+				Type:        []string{"object"},
+				Properties: map[string]spec.Schema{
+					"kind": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Kind is a string value representing the REST resource this object represents. Servers may infer this from the endpoint the client submits requests to. Cannot be updated. In CamelCase. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#types-kinds",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"apiVersion": {
+						SchemaProps: spec.SchemaProps{
+							Description: "APIVersion defines the versioned schema of this representation of an object. Servers should convert recognized schemas to the latest internal value, and may reject unrecognized values. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#resources",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"metadata": {
+						SchemaProps: spec.SchemaProps{
+							Default: map[string]interface{}{},
+							Ref:     ref(metav1.ObjectMeta{}.OpenAPIModelName()),
+						},
+					},
+					"spec": {
+						SchemaProps: spec.SchemaProps{
+							Default: map[string]interface{}{},
+							Ref:     ref(v1alpha1.NodeGroupSpec{}.OpenAPIModelName()),
+						},
+					},
+					"status": {
+						SchemaProps: spec.SchemaProps{
+							Default: map[string]interface{}{},
+							Ref:     ref(v1alpha1.NodeGroupStatus{}.OpenAPIModelName()),
+						},
+					},
+				},
+				Required: []string{"spec"},
+			},
+		},
+		Dependencies: []string{
+			metav1.ObjectMeta{}.OpenAPIModelName(), v1alpha1.NodeGroupSpec{}.OpenAPIModelName(), v1alpha1.NodeGroupStatus{}.OpenAPIModelName()},
+	}
+}
+
+func schema_skein_api_mesh_v1alpha1_NodeGroupList(ref common.ReferenceCallback) common.OpenAPIDefinition {
+	return common.OpenAPIDefinition{
+		Schema: spec.Schema{
+			SchemaProps: spec.SchemaProps{
+				Description: "NodeGroupList is a list of node groups.",
+				Type:        []string{"object"},
+				Properties: map[string]spec.Schema{
+					"kind": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Kind is a string value representing the REST resource this object represents. Servers may infer this from the endpoint the client submits requests to. Cannot be updated. In CamelCase. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#types-kinds",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"apiVersion": {
+						SchemaProps: spec.SchemaProps{
+							Description: "APIVersion defines the versioned schema of this representation of an object. Servers should convert recognized schemas to the latest internal value, and may reject unrecognized values. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#resources",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"metadata": {
+						SchemaProps: spec.SchemaProps{
+							Default: map[string]interface{}{},
+							Ref:     ref(metav1.ListMeta{}.OpenAPIModelName()),
+						},
+					},
+					"items": {
+						SchemaProps: spec.SchemaProps{
+							Type: []string{"array"},
+							Items: &spec.SchemaOrArray{
+								Schema: &spec.Schema{
+									SchemaProps: spec.SchemaProps{
+										Ref: ref(v1alpha1.NodeGroup{}.OpenAPIModelName()),
+									},
+								},
+							},
+						},
+					},
+				},
+				Required: []string{"items"},
+			},
+		},
+		Dependencies: []string{
+			metav1.ListMeta{}.OpenAPIModelName(), v1alpha1.NodeGroup{}.OpenAPIModelName()},
+	}
+}
+
+func schema_skein_api_mesh_v1alpha1_NodeGroupSpec(ref common.ReferenceCallback) common.OpenAPIDefinition {
+	return common.OpenAPIDefinition{
+		Schema: spec.Schema{
+			SchemaProps: spec.SchemaProps{
+				Description: "NodeGroupSpec says who makes the machines, and how many there may be.",
+				Type:        []string{"object"},
+				Properties: map[string]spec.Schema{
+					"provider": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Provider names what makes and deletes machines: a file that the administrator has put into the directory of providers on the full peers. It cannot be changed.",
+							Default:     "",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"id": {
+						SchemaProps: spec.SchemaProps{
+							Description: "ID is the provider's name for the group. Default: the group's name. It cannot be changed.",
+							Type:        []string{"string"},
+							Format:      "",
+						},
+					},
+					"minSize": {
+						SchemaProps: spec.SchemaProps{
+							Description: "MinSize is the least number of machines.",
+							Type:        []string{"integer"},
+							Format:      "int32",
+						},
+					},
+					"maxSize": {
+						SchemaProps: spec.SchemaProps{
+							Description: "MaxSize is the number of machines beyond which none is added.",
+							Default:     0,
+							Type:        []string{"integer"},
+							Format:      "int32",
+						},
+					},
+					"template": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Template describes the group's nodes.",
+							Default:     map[string]interface{}{},
+							Ref:         ref(v1alpha1.NodeTemplate{}.OpenAPIModelName()),
+						},
+					},
+					"provisionTimeout": {
+						SchemaProps: spec.SchemaProps{
+							Description: "ProvisionTimeout is how long a new machine may take to be ready. Default: 15m.",
+							Ref:         ref(metav1.Duration{}.OpenAPIModelName()),
+						},
+					},
+					"scaleDown": {
+						SchemaProps: spec.SchemaProps{
+							Description: "ScaleDown says when machines go.",
+							Default:     map[string]interface{}{},
+							Ref:         ref(v1alpha1.ScaleDown{}.OpenAPIModelName()),
+						},
+					},
+				},
+				Required: []string{"provider", "maxSize"},
+			},
+		},
+		Dependencies: []string{
+			metav1.Duration{}.OpenAPIModelName(), v1alpha1.NodeTemplate{}.OpenAPIModelName(), v1alpha1.ScaleDown{}.OpenAPIModelName()},
+	}
+}
+
+func schema_skein_api_mesh_v1alpha1_NodeGroupStatus(ref common.ReferenceCallback) common.OpenAPIDefinition {
+	return common.OpenAPIDefinition{
+		Schema: spec.Schema{
+			SchemaProps: spec.SchemaProps{
+				Description: "NodeGroupStatus is all that the autoscaler remembers of a group.",
+				Type:        []string{"object"},
+				Properties: map[string]spec.Schema{
+					"observedGeneration": {
+						SchemaProps: spec.SchemaProps{
+							Description: "ObservedGeneration is that of the spec which this follows.",
+							Type:        []string{"integer"},
+							Format:      "int64",
+						},
+					},
+					"size": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Size is the number of machines that are there or on their way.",
+							Type:        []string{"integer"},
+							Format:      "int32",
+						},
+					},
+					"ready": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Ready is the number of machines that take pods.",
+							Type:        []string{"integer"},
+							Format:      "int32",
+						},
+					},
+					"machines": {
+						VendorExtensible: spec.VendorExtensible{
+							Extensions: spec.Extensions{
+								"x-kubernetes-list-type": "atomic",
+							},
+						},
+						SchemaProps: spec.SchemaProps{
+							Description: "Machines are those that were asked for, and those that the provider has.",
+							Type:        []string{"array"},
+							Items: &spec.SchemaOrArray{
+								Schema: &spec.Schema{
+									SchemaProps: spec.SchemaProps{
+										Ref: ref(v1alpha1.Machine{}.OpenAPIModelName()),
+									},
+								},
+							},
+						},
+					},
+					"failures": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Failures counts the attempts in a row that have brought no machine.",
+							Type:        []string{"integer"},
+							Format:      "int32",
+						},
+					},
+					"backoffUntil": {
+						SchemaProps: spec.SchemaProps{
+							Description: "BackoffUntil is when the next attempt may be made after one has failed.",
+							Ref:         ref(metav1.Time{}.OpenAPIModelName()),
+						},
+					},
+					"conditions": {
+						VendorExtensible: spec.VendorExtensible{
+							Extensions: spec.Extensions{
+								"x-kubernetes-list-map-keys": []interface{}{
+									"type",
+								},
+								"x-kubernetes-list-type": "map",
+							},
+						},
+						SchemaProps: spec.SchemaProps{
+							Description: "Conditions has AbleToScaleUp, with the reason if the group cannot grow.",
+							Type:        []string{"array"},
+							Items: &spec.SchemaOrArray{
+								Schema: &spec.Schema{
+									SchemaProps: spec.SchemaProps{
+										Ref: ref(metav1.Condition{}.OpenAPIModelName()),
+									},
+								},
+							},
+						},
+					},
+				},
+			},
+		},
+		Dependencies: []string{
+			metav1.Condition{}.OpenAPIModelName(), metav1.Time{}.OpenAPIModelName(), v1alpha1.Machine{}.OpenAPIModelName()},
+	}
+}
+
+func schema_skein_api_mesh_v1alpha1_NodeTemplate(ref common.ReferenceCallback) common.OpenAPIDefinition {
+	return common.OpenAPIDefinition{
+		Schema: spec.Schema{
+			SchemaProps: spec.SchemaProps{
+				Description: "NodeTemplate describes the nodes of a group.",
+				Type:        []string{"object"},
+				Properties: map[string]spec.Schema{
+					"labels": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Labels are given to each node when it joins.",
+							Type:        []string{"object"},
+							AdditionalProperties: &spec.SchemaOrBool{
+								Allows: true,
+								Schema: &spec.Schema{
+									SchemaProps: spec.SchemaProps{
+										Type:   []string{"string"},
+										Format: "",
+									},
+								},
+							},
+						},
+					},
+					"taints": {
+						VendorExtensible: spec.VendorExtensible{
+							Extensions: spec.Extensions{
+								"x-kubernetes-list-type": "atomic",
+							},
+						},
+						SchemaProps: spec.SchemaProps{
+							Description: "Taints are given to each node when it joins.",
+							Type:        []string{"array"},
+							Items: &spec.SchemaOrArray{
+								Schema: &spec.Schema{
+									SchemaProps: spec.SchemaProps{
+										Ref: ref(corev1.Taint{}.OpenAPIModelName()),
+									},
+								},
+							},
+						},
+					},
+					"allocatable": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Allocatable is what pods can have of one machine. It counts while the group has no node that shows it, and is needed then unless the provider tells.",
+							Type:        []string{"object"},
+							AdditionalProperties: &spec.SchemaOrBool{
+								Allows: true,
+								Schema: &spec.Schema{
+									SchemaProps: spec.SchemaProps{
+										Ref: ref(resource.Quantity{}.OpenAPIModelName()),
+									},
+								},
+							},
+						},
+					},
+				},
+			},
+		},
+		Dependencies: []string{
+			corev1.Taint{}.OpenAPIModelName(), resource.Quantity{}.OpenAPIModelName()},
+	}
+}
+
 func schema_skein_api_mesh_v1alpha1_Peer(ref common.ReferenceCallback) common.OpenAPIDefinition {
 	return common.OpenAPIDefinition{
 		Schema: spec.Schema{
@@ -37109,5 +37493,46 @@ func schema_skein_api_mesh_v1alpha1_PeerSpec(ref common.ReferenceCallback) commo
 				Required: []string{"serverID", "class", "addresses", "port", "fingerprint"},
 			},
 		},
+	}
+}
+
+func schema_skein_api_mesh_v1alpha1_ScaleDown(ref common.ReferenceCallback) common.OpenAPIDefinition {
+	return common.OpenAPIDefinition{
+		Schema: spec.Schema{
+			SchemaProps: spec.SchemaProps{
+				Description: "ScaleDown says when the machines of a group go.",
+				Type:        []string{"object"},
+				Properties: map[string]spec.Schema{
+					"disabled": {
+						SchemaProps: spec.SchemaProps{
+							Description: "Disabled keeps all machines that have joined.",
+							Type:        []string{"boolean"},
+							Format:      "",
+						},
+					},
+					"utilizationPercent": {
+						SchemaProps: spec.SchemaProps{
+							Description: "UtilizationPercent is the share of a node that pods must request, of some resource, for it to stay although they would fit elsewhere. Default: 50.",
+							Type:        []string{"integer"},
+							Format:      "int32",
+						},
+					},
+					"unneededTime": {
+						SchemaProps: spec.SchemaProps{
+							Description: "UnneededTime is how long a node must not have been needed. Default: 10m.",
+							Ref:         ref(metav1.Duration{}.OpenAPIModelName()),
+						},
+					},
+					"unreadyTime": {
+						SchemaProps: spec.SchemaProps{
+							Description: "UnreadyTime is how long a node must not have been ready. Default: 20m.",
+							Ref:         ref(metav1.Duration{}.OpenAPIModelName()),
+						},
+					},
+				},
+			},
+		},
+		Dependencies: []string{
+			metav1.Duration{}.OpenAPIModelName()},
 	}
 }

@@ -392,3 +392,8 @@ apiVersion: mesh.skein.dev/v1alpha1
 kind: AddressPool
 metadata: {name: base}
 spec: {addresses: [192.0.2.64/28, 2001:db8::10-2001:db8::20]}
+---
+apiVersion: mesh.skein.dev/v1alpha1
+kind: NodeGroup
+metadata: {name: base}
+spec: {provider: rack, maxSize: 3, template: {allocatable: {cpu: "4"}}}

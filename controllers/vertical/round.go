@@ -52,7 +52,9 @@ func (r *round) run(ctx context.Context) error {
 	var selected []*corev1.Pod
 	if wrong == nil {
 		all, _ := r.pods.Pods(r.namespace).List(labels.Everything()) // a lister over a store never fails
-		selected = slices.DeleteFunc(all, func(p *corev1.Pod) bool { return vertical.Choose([]*vertical.Autoscaler{r.vpa}, p, r.findWorkload) == nil })
+		selected = slices.DeleteFunc(all, func(p *corev1.Pod) bool {
+			return vertical.Choose([]*vertical.Autoscaler{r.vpa}, p, r.findWorkload) == nil
+		})
 	}
 	if named := r.vpa.Spec.Recommenders; len(named) != 1 || named[0] == nil || named[0].Name == "default" {
 		if err := r.recommend(ctx, selected, wrong); err != nil {

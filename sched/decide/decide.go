@@ -101,6 +101,15 @@ func Pod(s *Snapshot, p *PodInfo, seed uint64) Decision {
 	return d
 }
 
+// NewJudge returns a function that gives the reasons why a node of s does not fit p, nil if it does.
+func NewJudge(s *Snapshot, p *PodInfo) func(*Node) []string {
+	filters := newFilters(s, p)
+	return func(n *Node) []string {
+		r, _ := filters.filterNode(n)
+		return r.Reasons
+	}
+}
+
 // chooseNode returns the node that p is nominated for if it is feasible, else
 // the one with the highest score.
 func chooseNode(s *Snapshot, p *PodInfo, feasible []*Node, seed uint64) *Node {

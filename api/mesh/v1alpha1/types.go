@@ -11,7 +11,7 @@ var SchemeGroupVersion = schema.GroupVersion{Group: "mesh.skein.dev", Version: "
 
 // AddToScheme registers the group's kinds in s.
 func AddToScheme(s *runtime.Scheme) error {
-	s.AddKnownTypes(SchemeGroupVersion, &Peer{}, &PeerList{}, &AddressPool{}, &AddressPoolList{})
+	s.AddKnownTypes(SchemeGroupVersion, &Peer{}, &PeerList{}, &AddressPool{}, &AddressPoolList{}, &NodeGroup{}, &NodeGroupList{})
 	metav1.AddToGroupVersion(s, SchemeGroupVersion)
 	return nil
 }

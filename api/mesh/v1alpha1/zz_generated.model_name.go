@@ -21,6 +21,36 @@ func (in AddressPoolSpec) OpenAPIModelName() string {
 }
 
 // OpenAPIModelName returns the OpenAPI model name for this type.
+func (in Machine) OpenAPIModelName() string {
+	return "dev.skein.mesh.v1alpha1.Machine"
+}
+
+// OpenAPIModelName returns the OpenAPI model name for this type.
+func (in NodeGroup) OpenAPIModelName() string {
+	return "dev.skein.mesh.v1alpha1.NodeGroup"
+}
+
+// OpenAPIModelName returns the OpenAPI model name for this type.
+func (in NodeGroupList) OpenAPIModelName() string {
+	return "dev.skein.mesh.v1alpha1.NodeGroupList"
+}
+
+// OpenAPIModelName returns the OpenAPI model name for this type.
+func (in NodeGroupSpec) OpenAPIModelName() string {
+	return "dev.skein.mesh.v1alpha1.NodeGroupSpec"
+}
+
+// OpenAPIModelName returns the OpenAPI model name for this type.
+func (in NodeGroupStatus) OpenAPIModelName() string {
+	return "dev.skein.mesh.v1alpha1.NodeGroupStatus"
+}
+
+// OpenAPIModelName returns the OpenAPI model name for this type.
+func (in NodeTemplate) OpenAPIModelName() string {
+	return "dev.skein.mesh.v1alpha1.NodeTemplate"
+}
+
+// OpenAPIModelName returns the OpenAPI model name for this type.
 func (in Peer) OpenAPIModelName() string {
 	return "dev.skein.mesh.v1alpha1.Peer"
 }
@@ -33,4 +63,9 @@ func (in PeerList) OpenAPIModelName() string {
 // OpenAPIModelName returns the OpenAPI model name for this type.
 func (in PeerSpec) OpenAPIModelName() string {
 	return "dev.skein.mesh.v1alpha1.PeerSpec"
+}
+
+// OpenAPIModelName returns the OpenAPI model name for this type.
+func (in ScaleDown) OpenAPIModelName() string {
+	return "dev.skein.mesh.v1alpha1.ScaleDown"
 }

@@ -1,0 +1,99 @@
+// Package provider makes and deletes the machines of node groups: by a command, or by a
+// server of the cluster autoscaler's protocol externalgrpc.
+//
+// Its invariant: what is run or dialed is in a directory of this machine that only its
+// administrator can write. The API gives nothing but a name in it.
+package provider
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+	"sigs.k8s.io/yaml"
+
+	meshv1 "skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/controllers/nodegroup/plan"
+)
+
+// Provider has the machines of one group. Its methods block until they are done or ctx ends.
+type Provider interface {
+	// List returns the machines that exist or are being made.
+	List(ctx context.Context) (plan.Inventory, error)
+	// Create makes one machine, under the name if it can. It may return before that has joined.
+	Create(ctx context.Context, name string, invite Invite) error
+	// Delete deletes a machine, or takes back the request for one that has no ID.
+	Delete(ctx context.Context, m meshv1.Machine) error
+}
+
+// Invite returns a join token for one machine, and the address at which to use it.
+type Invite func(fullPeer bool) (token, address string, err error)
+
+// settings are those of the file NAME.yaml. All but the first are keys of the configuration
+// of upstream's cloud provider externalgrpc.
+type settings struct {
+	FullPeers bool   `json:"fullPeers"` // a command's machines get the mesh's state and keys
+	Address   string `json:"address"`
+	Key       string `json:"key"`
+	Cert      string `json:"cert"`
+	CACert    string `json:"cacert"`
+	Timeout   string `json:"grpc_timeout"`
+}
+
+// Find returns the provider of a name for its group of an ID: the server that NAME.yaml in dir
+// names, or else the program NAME there.
+func Find(dir, name, id string) (Provider, error) {
+	if len(validation.IsDNS1123Label(name)) > 0 {
+		return nil, fmt.Errorf("provider %q: that is no name", name)
+	}
+	program := filepath.Join(dir, name)
+	var s settings
+	raw, err := readTrusted(program + ".yaml")
+	if err == nil {
+		err = yaml.UnmarshalStrict(raw, &s)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read settings of provider %s: %w", name, err)
+	}
+	if s.Address != "" {
+		return newExternal(dir, s, id)
+	}
+	if err := checkTrusted(program); errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("there is no provider %s in %s; every full peer needs it", name, dir)
+	} else if err != nil {
+		return nil, fmt.Errorf("provider %s: %w", name, err)
+	}
+	return &command{program: program, group: id, fullPeers: s.FullPeers}, nil
+}
+
+func readTrusted(path string) ([]byte, error) {
+	if err := checkTrusted(path); err != nil {
+		return nil, err
+	}
+	return os.ReadFile(path)
+}
+
+// checkTrusted fails if anybody but root and this process's user could change the file or
+// put another in its place.
+func checkTrusted(path string) error {
+	target, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return err
+	}
+	for _, p := range []string{target, filepath.Dir(target), filepath.Dir(path)} {
+		info, err := os.Stat(p)
+		if err != nil {
+			return err
+		}
+		owner, ok := info.Sys().(*syscall.Stat_t)
+		if !ok || owner.Uid != 0 && int(owner.Uid) != os.Geteuid() || info.Mode().Perm()&0o022 != 0 {
+			return fmt.Errorf("others than root may write %s: `chown root` and `chmod go-w` it", p)
+		}
+	}
+	return nil
+}
