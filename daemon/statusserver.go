@@ -181,7 +181,7 @@ func describeStore(row *status.Peer, id member.ServerID, conditions map[member.S
 		row.Diverged = row.Diverged || slices.Contains(c.Diverged, id)
 	}
 	c, answers := conditions[id]
-	row.Answers, row.Frozen, row.Clock = answers, c.Frozen, c.Clock
+	row.Answers, row.Frozen, row.Clock, row.SeesDead = answers, c.Frozen, c.Clock, c.Dead
 	if answers && c.LogEnd.Index > 0 {
 		row.LogEnd = &c.LogEnd
 	}

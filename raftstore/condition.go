@@ -36,6 +36,8 @@ type Condition struct {
 	Diverged []member.ServerID `json:"diverged,omitempty"`
 	// Reached are the peers to which a witness is connected.
 	Reached []member.ServerID `json:"reached,omitempty"`
+	// Dead are the members that it has probed and found dead.
+	Dead []member.Name `json:"dead,omitempty"`
 	// Votes says for each server whether it votes and why, if this one leads.
 	Votes map[member.ServerID]string `json:"votes,omitempty"`
 }
@@ -106,6 +108,11 @@ func (s *Store) localCondition() Condition {
 	}
 	if s.cfg.ListReached != nil {
 		c.Reached = s.cfg.ListReached()
+	}
+	for _, m := range s.members.listMembers() {
+		if m.Dead && m.Name != "" {
+			c.Dead = append(c.Dead, m.Name)
+		}
 	}
 	c.LogEnd = s.logEnd()
 	c.Free, c.Size = s.diskSpace()

@@ -124,6 +124,8 @@ type Peer struct {
 	Witness bool `json:"witness,omitempty"`
 	// Unreached are peers that answer, and to which a witness is not connected.
 	Unreached []string `json:"unreached,omitempty"`
+	// SeesDead are the full peers that this one takes for dead, by its own account, if it answers.
+	SeesDead []member.Name `json:"seesDead,omitempty"`
 	// Disk is the file system with the peer's data, if it answers.
 	Disk *Disk `json:"disk,omitempty"`
 	// Clock is the time on its machine when it answered.
