@@ -36,13 +36,15 @@ var allowed = map[string][]string{
 	"upgrade":     {"api"},
 	"backup":      {"api"},
 	"monitor":     {"api"},
+	"dashboard":   {"api"},
 	"daemon": {
 		"api", "identity", "link", "network", "guard", "raftstore", "gossip", "apiserver", "logs",
 		"sched", "controllers", "engine", "kubelet", "proxy", "policy", "ingress", "dnsaddon", "localdisk", "upgrade", "backup",
 		"monitor",
+		"dashboard",
 	},
 	"lab":      {"api"},
-	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "backup", "daemon", "upgrade"}, // daemon: only its Config, which the flags fill
+	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "backup", "daemon", "upgrade", "dashboard"}, // daemon: only its Config, which the flags fill
 	"cmd":      {"cli", "daemon", "engine", "guard", "network"},
 	"tests":    {"api", "lab"},
 	"examples": {},

@@ -12,6 +12,9 @@ import (
 func TestLinksBetweenDocumentsLeadSomewhere(t *testing.T) {
 	documents := map[string]string{}
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.Name() == "node_modules" {
+			return fs.SkipDir
+		}
 		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".md") {
 			return err
 		}

@@ -5,6 +5,7 @@
 #
 #   provision/deps.sh        what `make build`, `make up` and `make test` need
 #   provision/deps.sh vm     what `make test-vm` needs as well
+#   provision/deps.sh browser  what `make browser` needs as well, beside Node.js
 set -euo pipefail
 
 packages=(
@@ -19,6 +20,8 @@ packages=(
 )
 if [[ ${1:-} == vm ]]; then
 	packages+=(qemu-system-x86)
+elif [[ ${1:-} == browser ]]; then
+	packages+=(chromium fonts-inter)
 fi
 
 if ! command -v go >/dev/null; then

@@ -1,0 +1,55 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+
+	rbacv1 "k8s.io/api/rbac/v1"
+	"k8s.io/apiserver/pkg/authentication/serviceaccount"
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/endpoints/request"
+)
+
+// OwnNamespacesPath is the API path of [OwnNamespaces]. Every authenticated user may get it.
+const OwnNamespacesPath = "/mesh/v1/own-namespaces"
+
+// OwnNamespaces returns a handler that tells users where they have rights, which
+// Kubernetes does not tell one who may not list namespaces: {"namespaces": [...]}, sorted, are
+// those with a RoleBinding for the caller. It belongs behind the API's authentication.
+func OwnNamespaces(listBindings func(context.Context) ([]rbacv1.RoleBinding, error)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		caller, ok := request.UserFrom(r.Context())
+		if !ok {
+			writeStatus(w, http.StatusUnauthorized, "the request has no user")
+			return
+		}
+		bindings, err := listBindings(r.Context())
+		if err != nil {
+			writeStatus(w, http.StatusServiceUnavailable, "list role bindings: "+err.Error())
+			return
+		}
+		names := []string{}
+		for _, b := range bindings {
+			if slices.ContainsFunc(b.Subjects, func(s rbacv1.Subject) bool { return isSubject(caller, s, b.Namespace) }) {
+				names = append(names, b.Namespace)
+			}
+		}
+		slices.Sort(names)
+		writeJSON(w, http.StatusOK, map[string][]string{"namespaces": slices.Compact(names)})
+	})
+}
+
+// isSubject reports whether the subject of a binding in the namespace means u.
+func isSubject(u user.Info, s rbacv1.Subject, namespace string) bool {
+	switch s.Kind {
+	case rbacv1.UserKind:
+		return s.Name == u.GetName()
+	case rbacv1.GroupKind:
+		return slices.Contains(u.GetGroups(), s.Name)
+	case rbacv1.ServiceAccountKind:
+		return serviceaccount.MatchesUsername(cmp.Or(s.Namespace, namespace), s.Name, u.GetName())
+	}
+	return false
+}

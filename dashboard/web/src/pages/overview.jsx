@@ -1,0 +1,171 @@
+// The first page: what is wrong, then how much there is.
+import { useCluster, useMesh } from '../api/cluster.js';
+import { useLive } from '../api/live.js';
+import { checks, surveyKind, surveyPods } from '../api/problems.js';
+import { judgeMesh, judgePeer, listMachines } from '../decide/mesh.js';
+import { Card, Empty, Loaded, Page, Prose } from '../parts/basics.jsx';
+import { Figures } from '../parts/figures.jsx';
+import { Icon } from '../parts/icon.jsx';
+import { linkToList, linkToObject } from '../router.js';
+import { EventTable } from './events.jsx';
+import { describeScope, workloadKinds } from './lists.jsx';
+
+/** Returns the problems of the mesh's machines and backups. */
+export function listMeshProblems(mesh) {
+  const ofPeers = listMachines(mesh).flatMap((peer) =>
+    (peer.troubles ?? []).map((t) => ({ level: judgePeer(peer), title: `${peer.name}: ${t.message}`, remedy: t.remedy })),
+  );
+  return mesh.backups?.problem ? [...ofPeers, { level: 'busy', title: 'Backups fail', detail: mesh.backups.problem }] : ofPeers;
+}
+
+/** Returns the problem of a mesh that has lost its quorum, or would at the next failure; else none. */
+function listQuorumProblems(mesh) {
+  const isAtRisk = !mesh.quorum || (mesh.tolerates === 0 && mesh.store.voters?.length > 1);
+  return isAtRisk ? [{ level: 'bad', title: `The mesh: ${mesh.outlook}` }] : [];
+}
+
+/** Lists problems, the gravest first. */
+export function Problems({ problems }) {
+  const sorted = problems.toSorted((a, b) => (b.level === 'bad') - (a.level === 'bad'));
+  return (
+    <ul class="problems">
+      {sorted.map(({ level, title, detail, remedy, kind, samples = [], total, filter }) => (
+        <li class={level}>
+          <Icon name={level} />
+          <div>
+            <h3>{title}</h3>
+            {detail && <p>{detail}</p>}
+            {remedy && (
+              <p>
+                <Prose text={remedy} />
+              </p>
+            )}
+            {samples.length > 0 && (
+              <p class="chips">
+                {samples.map((meta) => (
+                  <a href={linkToObject(kind, meta)}>
+                    {meta.namespace}/{meta.name}
+                  </a>
+                ))}
+                {total > samples.length && (
+                  <a href={linkToList(kind, { filter })}>and {(total - samples.length).toLocaleString('en')} more</a>
+                )}
+              </p>
+            )}
+          </div>
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+function Tile({ title, href, part, whole, note, level = part < whole ? 'busy' : 'good' }) {
+  return (
+    <a class="card tile" href={href}>
+      <span>{title}</span>
+      <strong>
+        {part.toLocaleString('en')}
+        <small> of {whole.toLocaleString('en')}</small>
+      </strong>
+      <meter aria-hidden="true" class={level} value={part} max={whole || 1} />
+      <span>{note}</span>
+    </a>
+  );
+}
+
+function Tiles({ mesh, survey = {} }) {
+  const workloads = workloadKinds.map((id) => survey[id]).filter(Boolean);
+  const sum = (field) => workloads.reduce((n, one) => n + one[field], 0);
+  const { pods } = survey;
+  const machines = mesh && listMachines(mesh);
+  return (
+    <div class="tiles">
+      {mesh && (
+        <Tile
+          title="Peers ready"
+          href="#/mesh"
+          part={machines.filter((p) => judgePeer(p) !== 'bad').length}
+          whole={machines.length}
+          note={mesh.outlook}
+          level={judgeMesh(mesh)}
+        />
+      )}
+      {workloads.length > 0 && (
+        <Tile
+          title="Workloads well"
+          href="#/workloads"
+          part={sum('total') - sum('troubled')}
+          whole={sum('total')}
+          note="Deployments, StatefulSets, DaemonSets, Jobs"
+        />
+      )}
+      {pods && (
+        <Tile
+          title="Pods ready"
+          href="#/r/pods"
+          part={pods.running}
+          whole={pods.total}
+          note="the others wait, fail or have ended"
+          level={pods.problems.length ? 'busy' : 'good'}
+        />
+      )}
+    </div>
+  );
+}
+
+/** Shows how the cluster is, as far as the user may see. */
+export function OverviewPage() {
+  const { kinds, namespace, can, clusterWide } = useCluster();
+  const mesh = useMesh().value;
+  const surveyed = ['pods', ...Object.keys(checks)].filter((id) => can('list', kinds.get(id)));
+  const surveyOne = async (id, signal) => [
+    id,
+    await (id === 'pods' ? surveyPods : surveyKind)({ kind: kinds.get(id), namespace }, signal),
+  ];
+  const survey = useLive(
+    async (signal) => Object.fromEntries(await Promise.all(surveyed.map((id) => surveyOne(id, signal)))),
+    surveyed,
+  );
+  const problems = [
+    ...(mesh ? [...listQuorumProblems(mesh), ...listMeshProblems(mesh)] : []),
+    ...Object.values(survey.value ?? {}).flatMap((one) => one.problems),
+  ];
+  if (!surveyed.length && !mesh) {
+    return (
+      <Page title="Overview" below={describeScope(namespace)}>
+        <Empty>
+          You may list no pods or workloads here. <a href="#/kinds">All kinds</a> has what you may see.
+        </Empty>
+      </Page>
+    );
+  }
+  return (
+    <Page title="Overview" below={describeScope(namespace)}>
+      <Card flush title={problems.length > 0 && 'What is wrong'}>
+        {problems.length > 0 && <Problems problems={problems} />}
+        <Loaded live={survey}>
+          {() =>
+            !problems.length && (
+              <div class="all-well">
+                <Icon name="good" />
+                <h2>Nothing is wrong</h2>
+              </div>
+            )
+          }
+        </Loaded>
+      </Card>
+      <Tiles mesh={mesh} survey={survey.value} />
+      {(namespace || clusterWide) && (
+        <Figures
+          title={namespace ? 'Usage of the pods' : 'Usage of all machines'}
+          subject={{ kind: kinds.get(namespace ? 'pods' : 'nodes'), namespace }}
+        />
+      )}
+      {can('list', kinds.get('events')) && (
+        <Card flush title="Latest warnings" actions={<a href="#/events">All events</a>}>
+          <EventTable namespace={namespace} fieldSelector="type=Warning" limit={6} />
+        </Card>
+      )}
+    </Page>
+  );
+}
