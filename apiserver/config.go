@@ -97,6 +97,8 @@ type Config struct {
 
 	// Handlers are further paths that the server serves.
 	Handlers []Handler
+	// WrapListener returns what serves the clients of Listener, given the whole API; nil: the API does.
+	WrapListener func(api http.Handler) http.Handler
 
 	// AdmissionFile holds an AdmissionConfiguration for plugins that can be
 	// configured; empty: none is.

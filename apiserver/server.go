@@ -180,6 +180,9 @@ func (s *Server) serveListener(ctx context.Context) error {
 		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams},
 		TLSConfig:         s.newTLSConfig(),
 	}
+	if s.cfg.WrapListener != nil {
+		srv.Handler = s.cfg.WrapListener(s.handler)
+	}
 	srv.Protocols = new(http.Protocols)
 	srv.Protocols.SetHTTP1(true)
 	srv.Protocols.SetHTTP2(true)

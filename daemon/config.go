@@ -49,6 +49,7 @@ type Config struct {
 	CNIConfDir      string   // where containerd finds the pods' network; below DataDir if empty
 	CgroupParent    string   // all cgroups of this peer are made below it
 	Scheduler       bool     // whether this peer may schedule
+	Dashboard       bool     // whether this peer serves /ui/
 	Controllers     []string // which controllers run while this peer has their role, as kube-controller-manager reads it
 	ProvidersDir    string   // where the providers of node groups are; below DataDir if empty
 	EvictionHard    []string // as upstream's flag has them: "signal<amount"; upstream's own if empty
@@ -89,6 +90,7 @@ func DefaultConfig() Config {
 		ProxyMode:     network.ProxyAuto,
 		CgroupParent:  "/skein",
 		Scheduler:     true,
+		Dashboard:     true,
 		Controllers:   []string{"*"},
 		ImageHigh:     85,
 		LogLevel:      "info",
@@ -164,6 +166,7 @@ func (c *Config) addAPIFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.AuthorizationConfig, "authorization-config", c.AuthorizationConfig, "AuthorizationConfiguration file: the authorizers, Node and RBAC among them; read again when it changes (give it to every peer)")
 	fs.StringVar(&c.TokenWebhookConfig, "authentication-token-webhook-config-file", c.TokenWebhookConfig, "kubeconfig of a server that is asked about unknown tokens (give it to every peer)")
 	fs.StringVar(&c.TokenWebhookVersion, "authentication-token-webhook-version", c.TokenWebhookVersion, "API version of the TokenReview that server takes")
+	fs.BoolVar(&c.Dashboard, "dashboard", c.Dashboard, "serve the dashboard at /ui/ of the API's port")
 	c.API.addFlags(fs)
 }
 
@@ -357,7 +360,7 @@ func setFlag(fs *pflag.FlagSet, key string, value any) error {
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "history-copies", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "service-node-port-range", "vip"}
+	return []string{"access-log", "dashboard", "history-copies", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "service-node-port-range", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

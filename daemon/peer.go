@@ -33,6 +33,7 @@ import (
 	"skein.dev/skein/apiserver/kinds"
 	"skein.dev/skein/backup"
 	"skein.dev/skein/controllers"
+	"skein.dev/skein/dashboard"
 	"skein.dev/skein/gossip"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/ingress"
@@ -247,7 +248,7 @@ func (p *peer) makeAPI(context.Context) error {
 	promQL, queryMetrics := p.makeMonitorAPI()
 	p.api, err = apiserver.New(apiserver.Config{
 		Peer: p.record.Name, Store: p.store, CheckDisk: p.store.CheckDisk, CheckClock: p.store.CheckClock, Kinds: kinds.All(),
-		Listener: p.port.API(),
+		Listener: p.port.API(), WrapListener: p.serveBrowsers,
 		TLS:      p.toClients(identity.UseAPIServer),
 		ClientCA: p.keyring.trusted[identity.Clients], IsRevoked: p.membership.isRevoked, UntilRevoked: p.membership.untilRevoked,
 		ServiceAccountKey: p.keyring.Load().ServiceAccount,
@@ -275,6 +276,7 @@ func (p *peer) makeAPI(context.Context) error {
 			{Path: statusPath, Handler: st},
 			{Path: logsearch.Path, Handler: http.HandlerFunc(p.serveLogs)},
 			{Path: loki.Path, Handler: http.HandlerFunc(p.serveLogs)},
+			{Path: dashboard.OwnNamespacesPath, Handler: dashboard.OwnNamespaces(p.listRoleBindings)},
 			{Path: rotation.Path, Handler: rotationServer{p}},
 			{Path: upgrade.Path, Handler: p.programs, Unbounded: true},
 			{Path: backupPath, Unbounded: true, Handler: &backupServer{p, log}},

@@ -146,6 +146,9 @@ func componentAccess() (a Access) {
 	role("system:skein-log-search", []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: "system:authenticated"}},
 		rbacv1.PolicyRule{NonResourceURLs: []string{logsearch.Path}, Verbs: []string{"get"}},
 		rbacv1.PolicyRule{NonResourceURLs: []string{"/loki/api/v1/*"}, Verbs: []string{"get", "post"}})
+	// Users learn in which namespaces they have rights, and of no others.
+	role("system:skein-own-namespaces", []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: "system:authenticated"}},
+		rbacv1.PolicyRule{NonResourceURLs: []string{"/mesh/v1/own-namespaces"}, Verbs: []string{"get"}})
 	workers := []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: peerid.WorkersGroup}}
 	role("system:skein-worker", workers, // what its components need beyond a node's own rights
 		newRule("", resourceNames("nodes", "namespaces"), readVerbs()...),
