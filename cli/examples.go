@@ -30,6 +30,9 @@ func listExamples() map[string]string {
   skein upgrade --back`,
 		"status": `  skein status
   skein status -o json`,
+		"ui": `  skein ui
+  skein ui --kubeconfig ann.yaml -n shop
+  ssh -t -L 8001:127.0.0.1:8001 node1 sudo skein ui --port 8001   # for the browser of a laptop`,
 		"kubeconfig": `  skein kubeconfig --user bob > bob.yaml      # for Bob, who may do nothing yet
   skein create clusterrolebinding bob-view --clusterrole=view --user=bob
   skein kubeconfig --user ann --group dev --ttl 7d > ann.yaml
