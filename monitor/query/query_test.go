@@ -24,7 +24,7 @@ import (
 	"skein.dev/skein/monitor/store"
 )
 
-// mesh has the full peers a and b and the worker w.
+// mesh has the full peers a and b and the worker w. Its tests run in fake time: queries have deadlines.
 type mesh struct {
 	historytest.Network
 	view   *membertest.View
@@ -100,103 +100,113 @@ func vectorOf(value string) string {
 }
 
 func TestCallsAreAnsweredAsPrometheusAnswersThem(t *testing.T) {
-	m := newMesh(t)
-	for call, want := range map[string]string{
-		"/api/v1/query?query=sum(hits)&time=1060":                            vectorOf("180"),
-		"/prometheus/api/v1/query?query=sum(hits)&time=1970-01-01T00:17:40Z": vectorOf("180"),
-		"/api/v1/query?query=1+1&time=4.5":                                   `{"result":[4.5,"2"],"resultType":"scalar"}`,
-		"/api/v1/query?query=nothing":                                        `{"result":[],"resultType":"vector"}`,
-		"/api/v1/query_range?query=sum(hits)&start=1000&end=1060&step=1m":    `{"resultType":"matrix","result":[{"metric":{},"values":[[1000,"0"],[1060,"180"]]}]}`,
-		"/api/v1/query_range?query=nothing&start=1000&end=1060&step=15":      `{"resultType":"matrix","result":[]}`,
-		`/api/v1/series?match[]=hits{node="b"}&match[]={namespace="bank"}`:   `[{"__name__":"hits","namespace":"bank","node":"b"}]`,
-		"/api/v1/series?match[]=hits&start=2000":                             `[]`,
-		"/api/v1/labels?":                                                    `["__name__","namespace","node"]`,
-		"/api/v1/label/node/values?limit=2":                                  `["a","b"]`,
-		`/api/v1/label/node/values?match[]={namespace="bank"}`:               `["b"]`,
+	synctest.Test(t, func(t *testing.T) {
+		m := newMesh(t)
+		for call, want := range map[string]string{
+			"/api/v1/query?query=sum(hits)&time=1060":                            vectorOf("180"),
+			"/prometheus/api/v1/query?query=sum(hits)&time=1970-01-01T00:17:40Z": vectorOf("180"),
+			"/api/v1/query?query=1+1&time=4.5":                                   `{"result":[4.5,"2"],"resultType":"scalar"}`,
+			"/api/v1/query?query=nothing":                                        `{"result":[],"resultType":"vector"}`,
+			"/api/v1/query_range?query=sum(hits)&start=1000&end=1060&step=1m":    `{"resultType":"matrix","result":[{"metric":{},"values":[[1000,"0"],[1060,"180"]]}]}`,
+			"/api/v1/query_range?query=nothing&start=1000&end=1060&step=15":      `{"resultType":"matrix","result":[]}`,
+			`/api/v1/series?match[]=hits{node="b"}&match[]={namespace="bank"}`:   `[{"__name__":"hits","namespace":"bank","node":"b"}]`,
+			"/api/v1/series?match[]=hits&start=2000":                             `[]`,
+			"/api/v1/labels?":                                                    `["__name__","namespace","node"]`,
+			"/api/v1/label/node/values?limit=2":                                  `["a","b"]`,
+			`/api/v1/label/node/values?match[]={namespace="bank"}`:               `["b"]`,
 
-		shop + "/api/v1/query?query=sum(hits)&time=1060":                                 vectorOf("120"),
-		shop + `/api/v1/query?query=sum(hits{namespace="bank"} or vector(0))&time=1060`:  vectorOf("0"),
-		shop + `/api/v1/query?query=count(max_over_time({node!=""}[5m:1m]))&time=1060`:   vectorOf("2"),
-		shop + "/api/v1/label/namespace/values?":                                         `["shop"]`,
-		shop + `/api/v1/series?match[]={namespace="bank"}&match[]={namespace=~"b.*|x+"}`: `[]`,
-	} {
-		for _, method := range []string{http.MethodGet, http.MethodPost} {
-			if got := m.call(t, method, call); string(got.Data) != want {
-				t.Errorf("%s %s:\ngot  %s %s\nwant %s", method, call, got.Data, got.Error, want)
+			shop + "/api/v1/query?query=sum(hits)&time=1060":                                 vectorOf("120"),
+			shop + `/api/v1/query?query=sum(hits{namespace="bank"} or vector(0))&time=1060`:  vectorOf("0"),
+			shop + `/api/v1/query?query=count(max_over_time({node!=""}[5m:1m]))&time=1060`:   vectorOf("2"),
+			shop + "/api/v1/label/namespace/values?":                                         `["shop"]`,
+			shop + `/api/v1/series?match[]={namespace="bank"}&match[]={namespace=~"b.*|x+"}`: `[]`,
+		} {
+			for _, method := range []string{http.MethodGet, http.MethodPost} {
+				if got := m.call(t, method, call); string(got.Data) != want {
+					t.Errorf("%s %s:\ngot  %s %s\nwant %s", method, call, got.Data, got.Error, want)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestBadCallsAreRefusedWithTheirReason(t *testing.T) {
-	m := newMesh(t)
-	doubling := "hits"
-	for range 6 {
-		doubling = `label_replace(` + doubling + `, "node", "$1$1", "node", "(.*)")`
-	}
-	for call, want := range map[string]string{
-		"/prometheus/namespaces/secret/api/v1/labels?":                                      "403 forbidden",
-		"/api/v1/query?query=sum(":                                                          "400 bad_data",
-		"/api/v1/query?query=1&time=noon":                                                   "400 bad_data",
-		"/api/v1/query?query=" + doubling:                                                   "400 bad_data",
-		"/api/v1/query_range?query=1&start=0&end=1000000&step=1":                            "400 bad_data",
-		"/api/v1/query_range?query=1&start=0&end=1&step=0.00001":                            "400 bad_data",
-		"/api/v1/query_range?query=1&start=2&end=1&step=1":                                  "400 bad_data",
-		`/api/v1/query?query=label_replace(hits, "a", "b", "node", ("a{999}b{999}c{999}"))`: "400 bad_data",
-		"/api/v1/series?": "400 bad_data",
-		"/api/v1/query?query=hits + on() hits&time=1060":                                     "422 execution",
-		"/api/v1/query?query=max_over_time(vector(1)[2d:1ms])":                               "400 bad_data",
-		"/api/v1/query_range?query=max_over_time(hits[1s:1ms])&start=0&end=1000000&step=100": "400 bad_data",
-	} {
-		if got := m.call(t, http.MethodGet, call); fmt.Sprint(got.code, " ", got.ErrorType) != want {
-			t.Errorf("%.80s: got %d %s %s, want %s", call, got.code, got.ErrorType, got.Error, want)
+	synctest.Test(t, func(t *testing.T) {
+		m := newMesh(t)
+		doubling := "hits"
+		for range 6 {
+			doubling = `label_replace(` + doubling + `, "node", "$1$1", "node", "(.*)")`
 		}
-	}
+		for call, want := range map[string]string{
+			"/prometheus/namespaces/secret/api/v1/labels?":                                      "403 forbidden",
+			"/api/v1/query?query=sum(":                                                          "400 bad_data",
+			"/api/v1/query?query=1&time=noon":                                                   "400 bad_data",
+			"/api/v1/query?query=" + doubling:                                                   "400 bad_data",
+			"/api/v1/query_range?query=1&start=0&end=1000000&step=1":                            "400 bad_data",
+			"/api/v1/query_range?query=1&start=0&end=1&step=0.00001":                            "400 bad_data",
+			"/api/v1/query_range?query=1&start=2&end=1&step=1":                                  "400 bad_data",
+			`/api/v1/query?query=label_replace(hits, "a", "b", "node", ("a{999}b{999}c{999}"))`: "400 bad_data",
+			"/api/v1/series?": "400 bad_data",
+			"/api/v1/query?query=hits + on() hits&time=1060":                                     "422 execution",
+			"/api/v1/query?query=max_over_time(vector(1)[2d:1ms])":                               "400 bad_data",
+			"/api/v1/query_range?query=max_over_time(hits[1s:1ms])&start=0&end=1000000&step=100": "400 bad_data",
+		} {
+			if got := m.call(t, http.MethodGet, call); fmt.Sprint(got.code, " ", got.ErrorType) != want {
+				t.Errorf("%.80s: got %d %s %s, want %s", call, got.code, got.ErrorType, got.Error, want)
+			}
+		}
+	})
 }
 
 func TestADeadPeerIsNamedAndItsCopyAnswersWithoutCountingTwice(t *testing.T) {
-	m := newMesh(t)
-	m.record(t, "a", "hits", "b", "bank") // as a copy has it
-	const call = "/api/v1/query?query=sum(count_over_time(hits[5m]))&time=1060"
-	if got := m.call(t, http.MethodGet, call); string(got.Data) != vectorOf("9") || len(got.Warnings) != 0 {
-		t.Errorf("got %s %v", got.Data, got.Warnings)
-	}
-	m.view.SetState("b", member.Dead)
-	if got := m.call(t, http.MethodGet, call); string(got.Data) != vectorOf("9") || len(got.Warnings) != 1 || !strings.Contains(got.Warnings[0], "b is dead") {
-		t.Errorf("got %s %v", got.Data, got.Warnings)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		m := newMesh(t)
+		m.record(t, "a", "hits", "b", "bank") // as a copy has it
+		const call = "/api/v1/query?query=sum(count_over_time(hits[5m]))&time=1060"
+		if got := m.call(t, http.MethodGet, call); string(got.Data) != vectorOf("9") || len(got.Warnings) != 0 {
+			t.Errorf("got %s %v", got.Data, got.Warnings)
+		}
+		m.view.SetState("b", member.Dead)
+		if got := m.call(t, http.MethodGet, call); string(got.Data) != vectorOf("9") || len(got.Warnings) != 1 || !strings.Contains(got.Warnings[0], "b is dead") {
+			t.Errorf("got %s %v", got.Data, got.Warnings)
+		}
+	})
 }
 
 func TestAWorkerIsBelievedOnlyAboutItselfAndWhatItWasAsked(t *testing.T) {
-	m := newMesh(t)
-	m.record(t, "w", "hits", "a", "other")
-	m.record(t, "w", "hits", "w", "bank")
-	m.record(t, "w", "misses", "w", "shop")
-	m.Serve("w", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		m.stores["w"].ServeSelect(w, httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`[{"MaxTime": 9999999}]`)))
-	}))
-	for call, want := range map[string]string{"": "4", shop: "2"} {
-		if got := m.call(t, http.MethodGet, call+"/api/v1/query?query=count(hits)&time=1060"); string(got.Data) != vectorOf(want) {
-			t.Errorf("%q: got %s %s, want %s", call, got.Data, got.Error, want)
+	synctest.Test(t, func(t *testing.T) {
+		m := newMesh(t)
+		m.record(t, "w", "hits", "a", "other")
+		m.record(t, "w", "hits", "w", "bank")
+		m.record(t, "w", "misses", "w", "shop")
+		m.Serve("w", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			m.stores["w"].ServeSelect(w, httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`[{"MaxTime": 9999999}]`)))
+		}))
+		for call, want := range map[string]string{"": "4", shop: "2"} {
+			if got := m.call(t, http.MethodGet, call+"/api/v1/query?query=count(hits)&time=1060"); string(got.Data) != vectorOf(want) {
+				t.Errorf("%q: got %s %s, want %s", call, got.Data, got.Error, want)
+			}
 		}
-	}
+	})
 }
 
 func TestAWorkerThatSendsRubbishOrFloodsFailsNoQuery(t *testing.T) {
-	const series = "\x00\x02\x08__name__\x04hits\x04node\x01w"
-	record := func(text string) string { return string(binary.AppendUvarint(nil, uint64(len(text)))) + text }
-	for name, answer := range map[string]string{
-		"a chunk that ends early": record(series+"\x00\x09x") + "\x00",
-		"no end":                  record(series),
-		"flood":                   record(series) + strings.Repeat(record(strings.Repeat("\x00", 32000)), 2200) + "\x00",
-	} {
-		m := newMesh(t)
-		m.Serve("w", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, answer) }))
-		got := m.call(t, http.MethodGet, "/api/v1/query?query=count(hits)&time=1060")
-		if string(got.Data) != vectorOf("2") || name == "flood" && !strings.Contains(fmt.Sprint(got.Warnings), "MiB") {
-			t.Errorf("%s: got %s %s %v", name, got.Data, got.Error, got.Warnings)
+	synctest.Test(t, func(t *testing.T) {
+		const series = "\x00\x02\x08__name__\x04hits\x04node\x01w"
+		record := func(text string) string { return string(binary.AppendUvarint(nil, uint64(len(text)))) + text }
+		for name, answer := range map[string]string{
+			"a chunk that ends early": record(series+"\x00\x09x") + "\x00",
+			"no end":                  record(series),
+			"flood":                   record(series) + strings.Repeat(record(strings.Repeat("\x00", 32000)), 2200) + "\x00",
+		} {
+			m := newMesh(t)
+			m.Serve("w", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, answer) }))
+			got := m.call(t, http.MethodGet, "/api/v1/query?query=count(hits)&time=1060")
+			if string(got.Data) != vectorOf("2") || name == "flood" && !strings.Contains(fmt.Sprint(got.Warnings), "MiB") {
+				t.Errorf("%s: got %s %s %v", name, got.Data, got.Error, got.Warnings)
+			}
 		}
-	}
+	})
 }
 
 // hanging never answers for the machine w.
