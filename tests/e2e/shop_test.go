@@ -2,8 +2,12 @@ package e2e_test
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -17,6 +21,8 @@ import (
 	"time"
 
 	"k8s.io/client-go/util/cert"
+
+	"skein.dev/skein/network/ns"
 )
 
 const shopAddress = "198.18.0.210"
@@ -158,9 +164,7 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 	t.Run("also when the announcing peer is lost", func(t *testing.T) {
 		skipUnlessNightly(t)
 		lost := answerer(t, netip.MustParseAddr(shopAddress))
-		stop := watchOutage(func() error {
-			return curlOutside("catalog-", "--max-time", "0.5", "--cacert", certFile, "--resolve", "shop.example:443:"+shopAddress, "https://shop.example/")
-		})
+		stop := watchOutage(func() error { return askShopCheaply(chain) })
 		defer stop()
 		skein(t, "lab", "cut", lost) // else its kernel would go on without it
 		skein(t, "lab", "kill", lost)
@@ -172,6 +176,32 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 		time.Sleep(5 * time.Second) // until its pods are known to be dead
 		t.Logf("requests went unanswered for %v when %s was lost", stop(), lost)
 	})
+}
+
+// askShopCheaply asks from outside without a process of its own, which ten times a second would be what
+// a busy machine is late for.
+func askShopCheaply(chain []byte) error {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(chain)
+	client := http.Client{Timeout: time.Second, Transport: &http.Transport{
+		DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots},
+		DialContext: func(context.Context, string, string) (c net.Conn, err error) {
+			err = ns.Do(fabric(), func() (err error) {
+				c, err = net.DialTimeout("tcp", shopAddress+":443", 500*time.Millisecond)
+				return err
+			})
+			return c, err
+		},
+	}}
+	resp, err := client.Get("https://shop.example/")
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return errors.New(resp.Status)
+	}
+	return nil
 }
 
 // watchOutage begins a request every 100 ms. stop returns the time from the beginning of the first that
