@@ -48,7 +48,9 @@ metadata: {name: catalog, namespace: shop}
 spec: {parentRefs: [{name: side}], rules: [{backendRefs: [{name: catalog, port: 80}]}]}
 `
 
-func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
+// openShop runs examples/shop until the test ends. It returns the shop's certificate, and the file that has it.
+func openShop(t *testing.T) (chain []byte, certFile string) {
+	t.Helper()
 	healthy(t)
 	dir := t.TempDir()
 	certFile, keyFile := filepath.Join(dir, "crt"), filepath.Join(dir, "key")
@@ -61,6 +63,11 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 	kubectl(t, "-n", "shop", "create", "secret", "tls", "shop", "--cert", certFile, "--key", keyFile)
 	kubectl(t, "-n", "shop", "rollout", "status", "deployment", "--timeout=90s")
 	kubectl(t, "-n", "shop", "wait", "--for=jsonpath={.status.loadBalancer.ingress[0].ip}="+shopAddress, "ingress/shop", "--timeout=60s")
+	return chain, certFile
+}
+
+func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
+	chain, certFile := openShop(t)
 	askShop := func(path, want string) error {
 		return curlOutside(want, "--cacert", certFile, "--resolve", "shop.example:443:"+shopAddress, "https://shop.example"+path)
 	}
@@ -109,7 +116,7 @@ func TestTheShopIsReachedFromOutsideAndByNoPod(t *testing.T) {
 
 	t.Run("a Gateway on the machines' addresses", func(t *testing.T) {
 		installGatewayAPI(t, "gatewayclasses", "gateways", "httproutes")
-		file := filepath.Join(dir, "gateway.yaml")
+		file := filepath.Join(t.TempDir(), "gateway.yaml")
 		if err := os.WriteFile(file, []byte(shopGateway), 0o600); err != nil {
 			t.Fatal(err)
 		}
