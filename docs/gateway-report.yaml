@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-26T04:36:12Z"
+date: "2026-12-26T07:37:27Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: skein
   project: skein
   url: https://skein.dev
-  version: v1.37.2+skein.8e5b49ffad71
+  version: v1.37.2+skein.0d5fc5469769
 kind: ConformanceReport
 mode: default
 profiles:
