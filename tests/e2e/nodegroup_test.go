@@ -23,7 +23,7 @@ esac
 
 func TestANodeGroupGetsAMachineForAPodAndGivesItBack(t *testing.T) {
 	if os.Getenv("NIGHTLY") == "" {
-		t.Skip("it takes a minute: make nightly")
+		t.Skip("it takes minutes: make nightly")
 	}
 	healthy(t)
 	for _, row := range []struct{ name, settings, role string }{{"worker", "{}", "worker"}, {"full", "fullPeers: true", "control-plane"}} {
