@@ -61,6 +61,7 @@ func (p *peer) newHistoryMesh() *history.Mesh {
 		HasNode: func(name member.Name) bool { return !p.membership.apiOnly(string(name)) },
 		Transport: &http.Transport{
 			DialTLSContext: p.dialNodeAPI, DisableCompression: true, MaxIdleConnsPerHost: 4, IdleConnTimeout: 2 * history.CopyEvery,
+			MaxResponseHeaderBytes: 16 << 10, // a worker is not trusted
 		},
 	}
 }

@@ -31,6 +31,9 @@ type Block struct {
 // others of the same times.
 const blockName = "%d_%d_%08x.block"
 
+// maxBlocks bounds the files of a [Dir], however small: each counts as this part of MaxBytes at least.
+const maxBlocks = 64 << 10
+
 // Limits bound a [Dir].
 type Limits struct {
 	// MaxBytes is for all blocks together; a twentieth of the file system if that is less.
@@ -84,16 +87,18 @@ func compareBlocks(a, b Block) int {
 }
 
 // Write adds a block with data, which survives a power cut when Write has returned, and prunes.
+// On a full disk old blocks give way to it.
 func (d *Dir) Write(source member.Name, minTime, maxTime int64, data []byte) (Block, error) {
 	if name := string(source); !filepath.IsLocal(name) || filepath.Base(name) != name || name == "." {
 		return Block{}, fmt.Errorf("write history: %q is no name of a machine", source)
 	}
 	b := Block{Source: source, MinTime: minTime, MaxTime: maxTime, Size: int64(len(data))}
 	b.Path = filepath.Join(d.path, string(source), fmt.Sprintf(blockName, minTime, maxTime, rand.Uint32()))
-	if err := os.MkdirAll(filepath.Dir(b.Path), 0o700); err != nil {
-		return Block{}, fmt.Errorf("write history: %w", err)
+	err := writeFile(b.Path, data)
+	if errors.Is(err, syscall.ENOSPC) && d.freeRoom(b.Size) == nil {
+		err = writeFile(b.Path, data)
 	}
-	if err := atomicfile.WriteSynced(b.Path, data, 0o600); err != nil {
+	if err != nil {
 		return Block{}, fmt.Errorf("write history: %w", err)
 	}
 	d.mu.Lock()
@@ -101,6 +106,30 @@ func (d *Dir) Write(source member.Name, minTime, maxTime int64, data []byte) (Bl
 	d.blocks = slices.Insert(d.blocks, at, b)
 	d.mu.Unlock()
 	return b, d.Prune()
+}
+
+func writeFile(path string, data []byte) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	return atomicfile.WriteSynced(path, data, 0o600)
+}
+
+// freeRoom removes blocks for one of the given size. A quarter of MaxBytes stays: who keeps the
+// disk full must not erase all history by that.
+func (d *Dir) freeRoom(size int64) error {
+	const spare = 256 << 10 // for what the file system and the store write beside it
+	d.mu.Lock()
+	var total int64
+	for _, b := range d.blocks {
+		total += b.Size
+	}
+	var excess []Block
+	if floor := d.limits.MaxBytes / 4; total > floor {
+		excess = chooseExcess(d.blocks, Limits{MaxBytes: max(total-size-spare, floor)}, time.Now())
+	}
+	d.mu.Unlock()
+	return d.Remove(excess...)
 }
 
 // List returns the blocks that overlap the span, both ends included, by their last record.
@@ -147,21 +176,22 @@ func chooseExcess(blocks []Block, limits Limits, now time.Time) []Block {
 	var excess []Block
 	var total int64
 	sizes, kept := map[member.Name]int64{}, map[member.Name][]Block{}
+	least := limits.MaxBytes / maxBlocks
 	for _, b := range blocks {
 		if limits.MaxAge > 0 && b.MaxTime < now.Add(-limits.MaxAge).UnixMilli() {
 			excess = append(excess, b)
 			continue
 		}
-		total += b.Size
-		sizes[b.Source] += b.Size
+		total += max(b.Size, least)
+		sizes[b.Source] += max(b.Size, least)
 		kept[b.Source] = append(kept[b.Source], b)
 	}
 	for total > limits.MaxBytes {
 		largest := slices.MaxFunc(slices.Sorted(maps.Keys(sizes)), func(a, b member.Name) int { return cmp.Compare(sizes[a], sizes[b]) })
 		oldest := kept[largest][0]
 		excess, kept[largest] = append(excess, oldest), kept[largest][1:]
-		total -= oldest.Size
-		sizes[largest] -= oldest.Size
+		total -= max(oldest.Size, least)
+		sizes[largest] -= max(oldest.Size, least)
 	}
 	return excess
 }

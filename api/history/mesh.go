@@ -64,7 +64,7 @@ func (m *Mesh) Ask(ctx context.Context, machine member.Name, path string, body [
 		return nil, ErrNotKept
 	}
 	reason, _ := io.ReadAll(io.LimitReader(resp.Body, 512))
-	return nil, fmt.Errorf("ask %s: %s: %s", machine, resp.Status, strings.TrimSpace(string(reason)))
+	return nil, fmt.Errorf("ask %s: status %d: %s", machine, resp.StatusCode, strings.TrimSpace(string(reason)))
 }
 
 // Failure says why a machine has given no answer, or a part of one.
