@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -102,11 +103,46 @@ type bodilessBackend struct{ audit.Backend }
 // ProcessEvents implements audit.Sink.
 func (b bodilessBackend) ProcessEvents(events ...*auditinternal.Event) bool {
 	for _, e := range events {
-		bodiless := *e
-		bodiless.RequestObject, bodiless.ResponseObject = nil, nil
-		b.Backend.ProcessEvents(&bodiless)
+		b.Backend.ProcessEvents(shortenEvent(*e))
 	}
 	return true
+}
+
+// shortenEvent returns an event without bodies, and with all cut short that a client chooses. Else
+// he could make the line so long that its reader cuts off who he is.
+func shortenEvent(e auditinternal.Event) *auditinternal.Event {
+	const maxName, maxText, maxAddresses = 256, 1024, 8
+	e.RequestObject, e.ResponseObject = nil, nil
+	e.SourceIPs = e.SourceIPs[max(0, len(e.SourceIPs)-maxAddresses):] // the last is the connection's
+	names, texts := []*string{(*string)(&e.AuditID), &e.Verb, &e.UserAgent}, []*string{&e.RequestURI}
+	if e.ObjectRef != nil {
+		o := *e.ObjectRef
+		e.ObjectRef = &o
+		names = append(names, &o.Resource, &o.Namespace, &o.Name, (*string)(&o.UID), &o.APIGroup, &o.APIVersion, &o.ResourceVersion, &o.Subresource)
+	}
+	if e.ResponseStatus != nil {
+		status := *e.ResponseStatus
+		e.ResponseStatus, status.Details = &status, nil // they repeat the request
+		texts = append(texts, &status.Message)
+	}
+	for _, name := range names {
+		*name = cutText(*name, maxName)
+	}
+	for _, text := range texts {
+		*text = cutText(*text, maxText)
+	}
+	e.Annotations = maps.Clone(e.Annotations)
+	for key, value := range e.Annotations {
+		e.Annotations[key] = cutText(value, maxText)
+	}
+	return &e
+}
+
+func cutText(text string, maxBytes int) string {
+	if len(text) <= maxBytes {
+		return text
+	}
+	return text[:maxBytes] + "..."
 }
 
 // Start starts the back ends; stop ends them after the last request.

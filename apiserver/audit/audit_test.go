@@ -108,7 +108,7 @@ func TestAuditLogHoldsWhatThePolicySays(t *testing.T) {
 	}
 }
 
-func TestTheCopyOfAuditLinesHasNoBodies(t *testing.T) {
+func TestTheCopyOfAuditLinesHasNoBodiesAndNoPadding(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "copy")
 	file, err := os.Create(path)
 	if err != nil {
@@ -124,6 +124,16 @@ func TestTheCopyOfAuditLinesHasNoBodies(t *testing.T) {
 	})
 	if bytes.Contains(text, []byte("plain-value")) {
 		t.Errorf("got %s", text)
+	}
+	padding := bytes.Repeat([]byte("x"), 4<<10)
+	_ = f.Admin.CoreV1().RESTClient().Post().Namespace("default").Resource("configmaps").Param("padding", string(padding)).
+		Body(servertest.ConfigMap("padded", nil)).Do(t.Context())
+	servertest.Eventually(t, "the padded line", func() bool {
+		text, err = os.ReadFile(path)
+		return err == nil && bytes.Contains(text, []byte("padding=")) && bytes.HasSuffix(text, []byte("\n"))
+	})
+	if bytes.Contains(text, padding) {
+		t.Error("the client decides how long a line is")
 	}
 }
 
