@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -60,7 +61,21 @@ func (p *peerFlags) completeConfig(ctx context.Context, fs *pflag.FlagSet) error
 	if err := p.config.Complete(); err != nil {
 		return err
 	}
+	if err := p.config.Logs.Forward.Check(); err != nil {
+		return err
+	}
 	return p.config.CheckFiles(ctx)
+}
+
+// checkForwarding fails only for a receiver of logs that is among the given flags. Else it warns: a
+// peer must start at boot though a file of the forwarder is gone, which tries again by itself.
+func (c Config) checkForwarding(p *peerFlags, given []string) error {
+	err := p.config.Logs.Forward.Check()
+	if err == nil || slices.ContainsFunc(given, func(flag string) bool { return strings.HasPrefix(flag, "--logs-forward") }) {
+		return err
+	}
+	c.stepPrinter()(fmt.Sprintf("warning: logs are not forwarded: %v", err))
+	return nil
 }
 
 // peerFlag names where other peers are. A new cluster has none.
@@ -207,6 +222,9 @@ func newStart(c Config) *cobra.Command {
 				return explainNoPeer(p.config.DataDir, err)
 			}
 			if err := p.config.CheckFiles(cmd.Context()); err != nil {
+				return err
+			}
+			if err := c.checkForwarding(&p, given); err != nil {
 				return err
 			}
 			if runs, err := c.checkRunning(cmd.Context(), &p, given); runs || err != nil {

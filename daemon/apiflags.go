@@ -139,12 +139,9 @@ func (c *APIConfig) serverTLS() *tls.Config {
 	return &tls.Config{MinVersion: oldest, CipherSuites: suites}
 }
 
-// CheckFiles says what is wrong with the files that the API server and the forwarder of logs
-// are given, before anything is made or started.
+// CheckFiles says what is wrong with the files that the API server is given, before anything is
+// made or started.
 func (c *Config) CheckFiles(ctx context.Context) error {
-	if err := c.Logs.Forward.Check(); err != nil {
-		return err
-	}
 	return c.apiFiles().CheckFiles(ctx)
 }
 

@@ -41,7 +41,7 @@ func (c *LogsConfig) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Forward.HeadersFile, "logs-forward-headers-file", c.Forward.HeadersFile, `file with a line "Name: value" for each header of OTLP requests, such as Authorization`)
 }
 
-// completeFlags checks the flags and makes their paths absolute. Config.CheckFiles looks at the
+// completeFlags checks the flags and makes their paths absolute. It does not look at the
 // receiver: a daemon must start though a file of that is gone.
 func (c *LogsConfig) completeFlags(logging bool) error {
 	if size, err := resource.ParseQuantity(c.MaxSize); err != nil || size.Value() < 16<<20 {
