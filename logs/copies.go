@@ -3,7 +3,9 @@ package logs
 import (
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
+	"time"
 
 	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/logsearch"
@@ -20,6 +22,8 @@ const (
 	// maxBacklog bounds, in bytes of lines, how far behind a copy begins or goes on: the newest
 	// lines count most, and wait for the older ones.
 	maxBacklog = 16 << 20
+	// maxAhead is how far in the future a worker's lines may be.
+	maxAhead = time.Hour
 )
 
 // answerCopy returns what this machine has recorded since the cursor, but events: each full peer has those.
@@ -44,6 +48,8 @@ type copies struct {
 	store *store.Store
 	codec *record.Codec
 	view  member.View
+	// retention is that of the store.
+	retention time.Duration
 }
 
 // Cursor implements history.Sink.
@@ -61,9 +67,10 @@ func (c *copies) Receive(source member.Name, data []byte) (more bool, err error)
 	if err != nil {
 		return false, fmt.Errorf("read logs: %w", err)
 	}
+	oldest, newest := c.findTimes(*from)
 	var believed record.Batch
 	for l := range a.lines.Lines() {
-		if l.Stream.Node == string(source) && mayTellOf(*from, l.Stream) && l.Time >= 0 {
+		if l.Stream.Node == string(source) && mayTellOf(*from, l.Stream) && l.Time >= oldest && l.Time <= newest {
 			believed.Add(l)
 		}
 	}
@@ -75,4 +82,17 @@ func (c *copies) Receive(source member.Name, data []byte) (more bool, err error)
 	}
 	c.store.Append(source, &believed, store.Marks{copyMark + string(source): strconv.FormatUint(a.cursor, 10)})
 	return a.more, nil
+}
+
+// findTimes returns between which times a machine's lines are believed. Blocks expire by their
+// times and in order: one of 1970 would hold up all others, one of the far future would stay.
+func (c *copies) findTimes(from member.Peer) (oldest, newest int64) {
+	if !from.Worker {
+		return 0, math.MaxInt64
+	}
+	now := time.Now().UnixNano()
+	if c.retention > 0 {
+		oldest = max(0, now-int64(c.retention))
+	}
+	return oldest, now + int64(maxAhead)
 }

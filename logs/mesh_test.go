@@ -86,7 +86,8 @@ func allowByName(_ context.Context, ways ...authorizer.Attributes) error {
 func (m *mesh) startMachine(name member.Name, dir string) {
 	never, audit := informers.NewSharedInformerFactory(nil, 0), collect.NewAudit(name)
 	r := logs.NewRecorder(logs.RecorderConfig{
-		Self: name, Dir: dir, MaxBytes: 1 << 30, Pods: never, Namespaces: never, Mesh: m.network.Mesh(name, m.view), Audit: audit, Log: slog.New(slog.DiscardHandler),
+		Self: name, Dir: dir, MaxBytes: 1 << 30, Retention: 24 * time.Hour, Pods: never, Namespaces: never,
+		Mesh: m.network.Mesh(name, m.view), Audit: audit, Log: slog.New(slog.DiscardHandler),
 	})
 	ctx, cancel := context.WithCancel(m.t.Context())
 	var running sync.WaitGroup
@@ -220,6 +221,39 @@ func TestEachSeesWhatHeMayAndAsksFor(t *testing.T) {
 	})
 }
 
+// stuckWriter is a client that reads nothing.
+type stuckWriter struct {
+	http.ResponseWriter
+
+	deadline time.Time
+}
+
+func (w *stuckWriter) SetWriteDeadline(at time.Time) error {
+	w.deadline = at
+	return nil
+}
+
+func (w *stuckWriter) Write([]byte) (int, error) {
+	time.Sleep(time.Until(w.deadline))
+	return 0, os.ErrDeadlineExceeded
+}
+
+func TestAUserWhoReadsNoAnswerHoldsUpOnlyHimselfAndNotForLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := startMesh(t)
+		m.write("a", streamOf("a", "shop", "web"), "line")
+		ctx := request.WithUser(t.Context(), &user.DefaultInfo{Name: "get pods/log"})
+		for range 8 {
+			go m.searcher.ServeHTTP(&stuckWriter{ResponseWriter: httptest.NewRecorder()}, httptest.NewRequestWithContext(ctx, http.MethodGet, logsearch.Path, nil))
+		}
+		synctest.Wait()
+		m.expect("admin", "", "line")
+		m.expect("get pods/log", "", "Too Many Requests")
+		time.Sleep(time.Minute)
+		m.expect("get pods/log", "", "line")
+	})
+}
+
 func encodeAnswer(raw []byte) []byte { return new(record.Codec).Compress([]byte{0, 0}, raw) }
 
 func TestAWorkerIsBelievedOnlyAboutItsOwnContainers(t *testing.T) {
@@ -230,7 +264,7 @@ func TestAWorkerIsBelievedOnlyAboutItsOwnContainers(t *testing.T) {
 			"own": streamOf("w", "shop", "web"), "another's": streamOf("a", "shop", "web"),
 			"audit": {Source: logsearch.Audit, Node: "w"}, "event": {Source: logsearch.Event, Node: "w"},
 		} {
-			lies.Add(record.Line{Stream: &s, Time: 1, Text: []byte(text)})
+			lies.Add(record.Line{Stream: &s, Time: time.Now().UnixNano(), Text: []byte(text)})
 		}
 		serve := func(answer []byte, state member.State) {
 			m.network.Serve("w", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(answer) }))
@@ -239,9 +273,13 @@ func TestAWorkerIsBelievedOnlyAboutItsOwnContainers(t *testing.T) {
 		serve(encodeAnswer(lies.Marshal()), member.Alive)
 		m.expect("admin", "", "own")
 		m.expect("admin", "words=else", "")
+		for _, at := range []time.Time{time.Unix(1, 0), time.Now().AddDate(1, 0, 0)} {
+			lies.Add(record.Line{Stream: new(streamOf("w", "shop", "web")), Time: at.UnixNano(), Text: []byte("untimely")})
+		}
+		serve(encodeAnswer(lies.Marshal()), member.Alive)
 		time.Sleep(history.CopyEvery + time.Second)
 		serve(nil, member.Dead)
-		m.expect("admin", "", "own -w")
+		m.expect("admin", "until=2100-01-01T00:00:00Z", "own -w")
 
 		var bomb record.Batch
 		for range history.MaxAnswer / record.MaxText {

@@ -59,6 +59,7 @@ type Recorder struct {
 	codec      record.Codec
 	scans      chan struct{}               // one element for each search at work
 	store      atomic.Pointer[store.Store] // nil while it does not run
+	isBroken   atomic.Bool                 // the last Run could not open the store
 }
 
 // NewRecorder returns a recorder that does not run yet.
@@ -73,14 +74,18 @@ func NewRecorder(c RecorderConfig) *Recorder {
 	return r
 }
 
-// Drain returns when all that the pod has written is recorded, or after five seconds. The kubelet
-// calls it before it removes log files.
-func (r *Recorder) Drain(ctx context.Context, pod *corev1.Pod) { r.containers.Drain(ctx, pod) }
+// Drain is [collect.Containers.Drain], but does not wait for a store that cannot be opened.
+func (r *Recorder) Drain(ctx context.Context, pod *corev1.Pod) {
+	if !r.isBroken.Load() {
+		r.containers.Drain(ctx, pod)
+	}
+}
 
 // Run records until ctx ends, and then writes what is in memory. It may be called again.
 func (r *Recorder) Run(ctx context.Context) error {
 	c := r.cfg
 	s, err := store.Open(store.Config{Dir: c.Dir, Self: c.Self, MaxBytes: c.MaxBytes, Retention: c.Retention, Log: c.Log})
+	r.isBroken.Store(err != nil)
 	if err != nil {
 		return err
 	}
@@ -99,7 +104,8 @@ func (r *Recorder) Run(ctx context.Context) error {
 	forwarder := forward.Open(forward.Config{Target: c.Forward, Self: c.Self, Store: s, SendsEvents: r.isFirstPeer, Log: c.Log})
 	appenders.Go(func() { forwarder.Run(ctx) })
 	if c.Mesh != nil {
-		appenders.Go(func() { c.Mesh.Copy(ctx, copyPath, &copies{store: s, codec: &r.codec, view: c.Mesh.View}) })
+		sink := &copies{store: s, codec: &r.codec, view: c.Mesh.View, retention: c.Retention}
+		appenders.Go(func() { c.Mesh.Copy(ctx, copyPath, sink) })
 	}
 	if c.Audit != nil {
 		appenders.Go(func() { c.Audit.Run(ctx, s) })
@@ -114,7 +120,8 @@ func (r *Recorder) Run(ctx context.Context) error {
 	if c.Client != nil {
 		appenders.Go(func() { collect.RecordEvents(ctx, r.sources, c.Client, s) })
 	}
-	return r.containers.Run(ctx, s)
+	r.containers.Run(ctx, s)
+	return nil
 }
 
 // isFirstPeer reports whether this is the first by name of the full peers that record and are

@@ -24,9 +24,8 @@ import (
 )
 
 const (
-	// maxSearches bounds those that one peer puts to the machines; a further one waits for waitWithin.
-	maxSearches = 4
-	waitWithin  = 10 * time.Second
+	// writeWithin is how long a client may take to read its answer.
+	writeWithin = 15 * time.Second
 	// answerWithin bounds the wait for a machine.
 	answerWithin = scanWithin + 2*time.Second
 	// maxAnswerBytes is more than the answer to a search can have.
@@ -45,16 +44,43 @@ type SearcherConfig struct {
 type Searcher struct {
 	cfg   SearcherConfig
 	codec record.Codec
-	slots chan struct{}
+	turns *turns
 }
 
 // NewSearcher returns a searcher, which needs no goroutine.
 func NewSearcher(c SearcherConfig) *Searcher {
-	return &Searcher{cfg: c, slots: make(chan struct{}, maxSearches)}
+	return &Searcher{cfg: c, turns: newTurns()}
 }
 
-// Search answers a query, whose Grants it sets, for the user of ctx. Its errors are for that user,
-// and are [query.Refusal]s.
+var errNoUser = query.Refusal{Status: http.StatusUnauthorized, Reason: "the user is not known"}
+
+// ServeInTurn waits for the turn of the request's user, and answers with what find returns, as
+// JSON. The turn stands for the answer's memory, too: a client that does not read loses both.
+func (s *Searcher) ServeInTurn(w http.ResponseWriter, r *http.Request, find func() (any, error)) {
+	who, ok := request.UserFrom(r.Context())
+	if !ok {
+		query.WriteError(w, errNoUser)
+		return
+	}
+	if err := s.turns.takeTurn(r.Context(), who.GetName()); err != nil {
+		query.WriteError(w, err)
+		return
+	}
+	defer s.turns.endTurn(who.GetName())
+	found, err := find()
+	control := http.NewResponseController(w)
+	_ = control.SetWriteDeadline(time.Now().Add(writeWithin)) // only a test's writer has none
+	defer func() { _ = control.SetWriteDeadline(time.Time{}) }()
+	if err != nil {
+		query.WriteError(w, err)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(found) // the client has gone
+}
+
+// Search answers a query, whose Grants it sets, for the user of ctx. It is called within
+// [Searcher.ServeInTurn]. Its errors are for that user, and are [query.Refusal]s.
 func (s *Searcher) Search(ctx context.Context, q query.Query) (query.Found, error) {
 	plan, err := query.Compile(q)
 	if err != nil {
@@ -62,15 +88,7 @@ func (s *Searcher) Search(ctx context.Context, q query.Query) (query.Found, erro
 	}
 	who, ok := request.UserFrom(ctx)
 	if !ok {
-		return query.Found{}, query.Refusal{Status: http.StatusUnauthorized, Reason: "the user is not known"}
-	}
-	select {
-	case s.slots <- struct{}{}:
-		defer func() { <-s.slots }()
-	case <-time.After(waitWithin):
-		return query.Found{}, query.Refusal{Status: http.StatusTooManyRequests, Reason: "too many searches are at work"}
-	case <-ctx.Done():
-		return query.Found{}, query.Refusal{Status: http.StatusGatewayTimeout, Reason: ctx.Err().Error()}
+		return query.Found{}, errNoUser
 	}
 	if plan.Grants, err = s.findGrants(ctx, who, q); err != nil {
 		return query.Found{}, err
@@ -100,6 +118,9 @@ func (s *Searcher) gatherAnswers(ctx context.Context, plan *query.Plan) query.Fo
 		a, err := decodeAnswer(&s.codec, data)
 		if err != nil {
 			return err
+		}
+		if a.more && from.Worker && plan.Kind == query.Counts { // More fails such a query, for all machines
+			a.more, a.incomplete = false, true
 		}
 		found.More = found.More || a.more
 		if err := merger.Merge(asking, string(from.Name), a.lines, func(s *record.Stream) bool { return mayTellOf(from, s) }); err != nil {
@@ -131,11 +152,16 @@ func (s *Searcher) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		query.WriteError(w, err)
 		return
 	}
-	found, err := s.Search(r.Context(), q)
-	if err != nil {
-		query.WriteError(w, err)
-		return
-	}
+	s.ServeInTurn(w, r, func() (any, error) {
+		found, err := s.Search(r.Context(), q)
+		if err != nil {
+			return nil, err
+		}
+		return describeLines(found), nil
+	})
+}
+
+func describeLines(found query.Found) logsearch.Result {
 	result := logsearch.Result{Lines: []logsearch.Line{}, More: found.More, Missing: append([]string{}, found.Missing...)}
 	for l := range found.Lines.Lines() {
 		result.Lines = append(result.Lines, logsearch.Line{
@@ -143,8 +169,7 @@ func (s *Searcher) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			Container: l.Stream.Container, Node: l.Stream.Node, Stream: l.Stream.Output, Text: string(l.Text),
 		})
 	}
-	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(result) // the client has gone
+	return result
 }
 
 // parseParameters reads those of logsearch.Path. Without until, lines of a clock that is far ahead

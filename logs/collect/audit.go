@@ -22,15 +22,17 @@ type Audit struct {
 	stream *record.Stream
 	wake   chan struct{}
 
-	mu      sync.Mutex // guards the fields below
-	waiting record.Batch
-	limiter limiter
-	written uint64
+	mu       sync.Mutex // guards the fields below
+	waiting  record.Batch
+	limiters map[string]*limiter // by user: who floods loses only his own lines
+	written  uint64
 }
 
 // NewAudit returns a collector that holds what it is given until it runs.
 func NewAudit(node member.Name) *Audit {
-	return &Audit{stream: &record.Stream{Source: logsearch.Audit, Node: string(node)}, wake: make(chan struct{}, 1)}
+	return &Audit{
+		stream: &record.Stream{Source: logsearch.Audit, Node: string(node)}, wake: make(chan struct{}, 1), limiters: map[string]*limiter{},
+	}
 }
 
 // Write takes one line. It never fails.
@@ -39,16 +41,28 @@ func (a *Audit) Write(line []byte) (int, error) {
 	defer a.mu.Unlock()
 	a.written++
 	l := record.Line{Stream: a.stream, Time: time.Now().UnixNano(), ID: a.written, Text: bytes.TrimSuffix(line, []byte{'\n'})}
+	user := findUser(line)
+	if a.limiters[user] == nil {
+		a.limiters[user] = &limiter{}
+	}
 	if a.waiting.Size() >= maxAuditBytes {
-		a.limiter.countDropped(l, 1)
+		a.limiters[user].countDropped(l)
 	} else {
-		a.limiter.addLine(&a.waiting, l)
+		a.limiters[user].addLine(&a.waiting, l)
 	}
 	select {
 	case a.wake <- struct{}{}:
 	default:
 	}
 	return len(line), nil
+}
+
+// findUser returns the user's name in an audit line, empty if it has none. No text that a client
+// chooses can pass for it: in those JSON escapes the quotes.
+func findUser(line []byte) string {
+	_, rest, _ := bytes.Cut(line, []byte(`"user":{"username":"`))
+	name, _, _ := bytes.Cut(rest, []byte(`"`))
+	return string(name)
 }
 
 // Run records into s until ctx ends.
@@ -76,10 +90,18 @@ func (a *Audit) storeWaiting(s *store.Store, noteDropped bool) bool {
 		return true
 	}
 	a.mu.Lock()
-	if noteDropped {
-		a.limiter.noteDropped(&a.waiting)
+	hasDropped := false
+	for user, m := range a.limiters {
+		if noteDropped {
+			m.noteDropped(&a.waiting)
+		}
+		if m.dropped > 0 {
+			hasDropped = true
+		} else if time.Since(time.Unix(0, m.lastTime)) > burstBytes/bytesPerSecond*time.Second {
+			delete(a.limiters, user) // it is full again
+		}
 	}
-	lines, hasDropped := a.waiting, a.limiter.dropped > 0
+	lines := a.waiting
 	a.waiting = record.Batch{}
 	a.mu.Unlock()
 	s.Append(node, &lines, nil)

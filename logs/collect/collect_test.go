@@ -66,11 +66,7 @@ func (n *node) start() {
 	ctx, cancel := context.WithCancel(n.t.Context())
 	containers := collect.NewContainers(n.cfg)
 	var running sync.WaitGroup
-	running.Go(func() {
-		if err := containers.Run(ctx, s); err != nil {
-			n.t.Error(err)
-		}
-	})
+	running.Go(func() { containers.Run(ctx, s) })
 	n.store, n.containers, n.crash = s, containers, func() { cancel(); running.Wait() }
 	n.stop = func() { n.crash(); s.Run(ctx) }
 }

@@ -5,12 +5,14 @@
 package collect
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -33,9 +35,13 @@ const (
 	// settleAfter is how long the rest of a line is waited for, and the pause before what has
 	// failed is tried again.
 	settleAfter = 2 * time.Second
-	// drainWithin bounds how long the kubelet waits before it removes logs.
-	drainWithin = 5 * time.Second
+	// drainWithin bounds the reading of a pod's logs before the kubelet removes them, and
+	// drainQueuedWithin that together with the wait behind other pods.
+	drainWithin       = 5 * time.Second
+	drainQueuedWithin = 30 * time.Second
 )
+
+const unreadWarning = "logs of a pod may be removed before they are recorded"
 
 // Config says what a machine's collectors read.
 type Config struct {
@@ -61,10 +67,10 @@ type drain struct {
 // NewContainers returns a collector that does not run yet.
 func NewContainers(c Config) *Containers { return &Containers{cfg: c, drains: make(chan drain)} }
 
-// Drain returns when all that the pod has written is recorded, or after five seconds. The kubelet
-// calls it before it removes log files.
+// Drain returns when all that the pod has written is recorded, or after five seconds of reading;
+// behind other pods after 30 s at most. The kubelet calls it before it removes log files.
 func (c *Containers) Drain(ctx context.Context, pod *corev1.Pod) {
-	ctx, cancel := context.WithTimeout(ctx, drainWithin)
+	ctx, cancel := context.WithTimeout(ctx, drainQueuedWithin)
 	defer cancel()
 	d := drain{pod, make(chan struct{})}
 	select {
@@ -74,6 +80,9 @@ func (c *Containers) Drain(ctx context.Context, pod *corev1.Pod) {
 	select {
 	case <-d.done:
 	case <-ctx.Done():
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		c.cfg.Log.WarnContext(ctx, unreadWarning, "namespace", pod.Namespace, "pod", pod.Name)
 	}
 }
 
@@ -107,18 +116,17 @@ type tailer struct {
 }
 
 // Run records into s until ctx ends. The listers must have synced.
-func (c *Containers) Run(ctx context.Context, s *store.Store) error {
-	w, err := openWatcher()
-	if err != nil {
-		return err
-	}
+func (c *Containers) Run(ctx context.Context, s *store.Store) {
+	w := openWatcher()
 	ctx, cancel := context.WithCancel(ctx)
 	changes := make(chan []int)
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer cancel()
-	defer func() { _ = w.file.Close() }() // only read
-	watching.Go(func() { passWatches(ctx, w, changes) })
+	if w.err == nil {
+		defer func() { _ = w.file.Close() }() // only read
+		watching.Go(func() { passWatches(ctx, w, changes) })
+	}
 	t := &tailer{Config: c.cfg, store: s, watcher: w, watched: map[int]*directory{}, postponed: map[*directory]bool{}}
 	t.root = &directory{children: map[string]*directory{}}
 	if err := t.readDirectory(t.root); err == nil {
@@ -132,7 +140,7 @@ func (c *Containers) Run(ctx context.Context, s *store.Store) error {
 		}
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-pause:
 			pause = nil
 		case watches := <-changes:
@@ -195,18 +203,23 @@ func (t *tailer) readRound() time.Duration {
 		d := t.due[0]
 		t.due, d.isDue = t.due[1:], false
 		if err := t.readDirectory(d); err != nil {
-			t.postpone(d)
-			if t.warnedAt.IsZero() || time.Since(t.warnedAt) > time.Hour {
-				t.warnedAt = time.Now()
-				t.Log.Warn("the logs of containers are collected late", "err", err)
-			}
+			t.retryLater(d, err)
 		}
 	}
 	return time.Since(began)
 }
 
+// retryLater postpones d, and tells why once an hour.
+func (t *tailer) retryLater(d *directory, err error) {
+	t.postpone(d)
+	if t.warnedAt.IsZero() || time.Since(t.warnedAt) > time.Hour {
+		t.warnedAt = time.Now()
+		t.Log.Warn("the logs of containers are collected late", "err", err)
+	}
+}
+
 // readDirectory takes note of what is new in d. The watch comes first, so no change is missed;
-// without one d is still read.
+// without one d is polled.
 func (t *tailer) readDirectory(d *directory) error {
 	if d.isGone {
 		return nil
@@ -234,7 +247,10 @@ func (t *tailer) readDirectory(d *directory) error {
 		t.markDue(d)
 		return nil
 	}
-	return cmp.Or(err, watchErr)
+	if watchErr != nil {
+		t.retryLater(d, watchErr)
+	}
+	return err
 }
 
 func (t *tailer) openDirectory(d *directory) (*os.File, error) {
@@ -319,11 +335,20 @@ func (t *tailer) drainPod(pod *corev1.Pod) {
 	}
 	t.describePod(d.pod, pod)
 	_ = t.readDirectory(d)
+	var failure error
+	behind := slices.Collect(maps.Values(d.children))
+	for len(behind) > 0 && time.Since(began) < drainWithin {
+		behind = slices.DeleteFunc(behind, func(child *directory) bool { // a turn for each
+			err := t.readDirectory(child)
+			failure = errors.Join(failure, err)
+			return err != nil || !child.container.isBehind || child.isGone
+		})
+	}
 	for _, child := range d.children {
-		for more := true; more && time.Since(began) < drainWithin; {
-			more = t.readDirectory(child) == nil && child.container.isBehind && !child.isGone
-		}
 		t.endLines(child)
+	}
+	if len(behind) > 0 || failure != nil {
+		t.Log.Warn(unreadWarning, "namespace", pod.Namespace, "pod", pod.Name, "err", failure)
 	}
 	t.store.FlushSoon()
 }

@@ -88,21 +88,25 @@ func openLogFile(dir *os.File, f logFile) (*os.File, error) {
 type watcher struct {
 	fd   int
 	file *os.File // of fd, for the runtime's poller
+	err  error    // why there is none; each watch then fails
 }
 
 // overflow stands for the watches whose events the kernel has had no room for.
 const overflow = -1
 
-func openWatcher() (*watcher, error) {
+func openWatcher() *watcher {
 	fd, err := unix.InotifyInit1(unix.IN_NONBLOCK | unix.IN_CLOEXEC)
 	if err != nil {
-		return nil, fmt.Errorf("watch the logs of containers (see fs.inotify.max_user_instances): %w", err)
+		return &watcher{err: fmt.Errorf("watch the logs of containers (see fs.inotify.max_user_instances): %w", err)}
 	}
-	return &watcher{fd: fd, file: os.NewFile(uintptr(fd), "inotify")}, nil
+	return &watcher{fd: fd, file: os.NewFile(uintptr(fd), "inotify")}
 }
 
 // addWatch waits for the next change in a directory, and returns the number of the watch.
 func (w *watcher) addWatch(path string) (int, error) {
+	if w.err != nil {
+		return 0, w.err
+	}
 	watch, err := unix.InotifyAddWatch(w.fd, path, unix.IN_ONESHOT|unix.IN_ONLYDIR|unix.IN_DONT_FOLLOW|
 		unix.IN_CREATE|unix.IN_MODIFY|unix.IN_MOVE|unix.IN_DELETE|unix.IN_DELETE_SELF)
 	if err != nil {

@@ -31,7 +31,7 @@ func (m *limiter) addLine(to *record.Batch, l record.Line) {
 	}
 	cost := float64(len(l.Text) + lineCost)
 	if m.used+cost > burstBytes || m.dropped > 0 && m.used > burstBytes-bytesPerSecond {
-		m.countDropped(l, 1)
+		m.countDropped(l)
 		return
 	}
 	m.used += cost
@@ -39,10 +39,10 @@ func (m *limiter) addLine(to *record.Batch, l record.Line) {
 	to.Add(l)
 }
 
-// countDropped counts lines that were lost, of which l is the last.
-func (m *limiter) countDropped(l record.Line, lines uint64) {
+// countDropped counts a line that is lost.
+func (m *limiter) countDropped(l record.Line) {
 	l.Text = nil
-	m.dropped, m.last = m.dropped+lines, l
+	m.dropped, m.last = m.dropped+1, l
 }
 
 // noteDropped adds the line that tells of dropped ones, if there are any.

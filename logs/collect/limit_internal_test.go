@@ -3,6 +3,7 @@ package collect
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -31,6 +32,22 @@ func TestAFloodIsCutAndSaysHowMuch(t *testing.T) {
 	if rate := kept * (len(text) + lineCost) / seconds; kept+dropped != seconds*perSecond || notes > seconds || rate > bytesPerSecond || rate < bytesPerSecond*9/10 {
 		t.Errorf("kept %d lines, and %d notes tell of %d", kept, notes, dropped)
 	}
+}
+
+func TestAFloodOfAuditLinesDropsNoneOfAnotherUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := NewAudit("p1")
+		flood := append([]byte(`{"user":{"username":"loud"}}`), make([]byte, 32<<10)...)
+		for range burstBytes/len(flood) + 1 {
+			_, _ = a.Write(flood)
+			a.waiting = record.Batch{}
+		}
+		_, _ = a.Write(flood)
+		_, _ = a.Write([]byte(`{"user":{"username":"quiet"}}`))
+		if a.waiting.Len() != 1 || a.waiting.Size() > len(flood) {
+			t.Errorf("got %d lines of %d bytes", a.waiting.Len(), a.waiting.Size())
+		}
+	})
 }
 
 func TestAClockThatJumpsBackDoesNotSilenceAContainer(t *testing.T) {

@@ -7,7 +7,6 @@ package loki
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -35,8 +34,11 @@ const (
 	maxSelectors = 8 // of one request for series
 )
 
-// Searcher answers a query for the user of ctx.
+// Searcher searches the logs of all machines.
 type Searcher interface {
+	// ServeInTurn answers a request with what find returns, when it is its user's turn.
+	ServeInTurn(w http.ResponseWriter, r *http.Request, find func() (any, error))
+	// Search answers a query for the user of ctx, within such a turn.
 	Search(ctx context.Context, q query.Query) (query.Found, error)
 }
 
@@ -59,17 +61,14 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c := &call{searcher: h.Searcher, params: r.Form, now: time.Now()}
-	data, err := c.answerPath(r.Context(), strings.TrimPrefix(r.URL.Path, Path))
-	if err != nil {
-		query.WriteError(w, err)
-		return
-	}
-	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(struct { // the client has gone
-		Status   string   `json:"status"`
-		Data     any      `json:"data"`
-		Warnings []string `json:"warnings,omitempty"`
-	}{"success", data, c.warnings})
+	h.Searcher.ServeInTurn(w, r, func() (any, error) {
+		data, err := c.answerPath(r.Context(), strings.TrimPrefix(r.URL.Path, Path))
+		return struct {
+			Status   string   `json:"status"`
+			Data     any      `json:"data"`
+			Warnings []string `json:"warnings,omitempty"`
+		}{"success", data, c.warnings}, err
+	})
 }
 
 func (c *call) answerPath(ctx context.Context, path string) (any, error) {

@@ -73,8 +73,15 @@ type Condition struct {
 
 const (
 	maxConditions = 32
-	maxTextBytes  = 4 << 10 // of words, a selector or a condition
-	maxRegexpSize = 4 << 10 // about in instructions
+	maxTextBytes  = 4 << 10 // of words, a selector, a condition, or all regular expressions together
+	maxRegexpSize = 4 << 10 // of all together, about in instructions
+)
+
+// To ignore case, the parser of regular expressions visits each character of a range: 125,000 for
+// eight bytes.
+var (
+	ignoresCase = regexp.MustCompile(`\(\?[msU]*i`)
+	wideRange   = regexp.MustCompile(`-(\\x\{|[^\x00-\x{7ff}])`)
 )
 
 // Plan is a query that is ready to match. It is not safe for concurrent use.
@@ -97,7 +104,10 @@ func Compile(q Query) (*Plan, error) {
 	for _, t := range p.terms {
 		p.hashes = t.appendHashes(p.hashes)
 	}
-	var err error
+	err := checkRegexps(slices.Concat(q.Matchers, q.Filters))
+	if err != nil {
+		return nil, err
+	}
 	if p.selector, err = labels.Parse(q.Selector); err != nil {
 		return nil, fmt.Errorf("selector: %w", err)
 	}
@@ -152,14 +162,32 @@ func compileConditions(conditions []Condition, whole bool) ([]func([]byte) bool,
 	return tests, nil
 }
 
+// checkRegexps bounds what the regular expressions of a query cost to compile, and to match a
+// line. Neither can be cancelled, and the library allows 128 MiB for each.
+func checkRegexps(conditions []Condition) error {
+	length, size := 0, 0
+	for _, c := range conditions {
+		if !c.Regexp {
+			continue
+		}
+		if length += len(c.Value); length > maxTextBytes {
+			return errors.New("the regular expressions are too long")
+		}
+		if ignoresCase.MatchString(c.Value) && wideRange.MatchString(c.Value) {
+			return fmt.Errorf(`regular expression %.40q: with (?i) no range may end beyond U+07FF, or at \x{...}`, c.Value)
+		}
+		tree, err := syntax.Parse(c.Value, syntax.Perl)
+		if err != nil {
+			return err
+		}
+		if size += measureRegexp(tree); size > maxRegexpSize {
+			return errors.New("the regular expressions are too large")
+		}
+	}
+	return nil
+}
+
 func compileRegexp(pattern string, whole bool) (*regexp.Regexp, error) {
-	tree, err := syntax.Parse(pattern, syntax.Perl)
-	if err != nil {
-		return nil, err
-	}
-	if measureRegexp(tree) > maxRegexpSize { // the library allows 128 MiB
-		return nil, fmt.Errorf("regular expression %q: it is too large", pattern)
-	}
 	if whole {
 		pattern = "^(?s:" + pattern + ")$"
 	}

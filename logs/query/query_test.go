@@ -83,9 +83,22 @@ func TestMergedResultsAreTheNewestLinesWithoutAGap(t *testing.T) {
 	}
 }
 
-func TestARegularExpressionCannotTakeAllMemory(t *testing.T) {
-	huge := query.Condition{Regexp: true, Value: "(" + strings.Repeat("a.", 500) + "){1000}"}
-	if _, err := query.Compile(query.Query{Kind: query.Streams, Filters: []query.Condition{huge}}); err == nil {
-		t.Error("it was compiled")
+func TestRegularExpressionsCannotTakeAllMemoryOrTime(t *testing.T) {
+	for _, c := range []struct {
+		pattern string
+		times   int
+		allowed bool
+	}{
+		{"(" + strings.Repeat("a.", 500) + "){1000}", 1, false},
+		{"[ab]{999}c", 1, true},
+		{"[ab]{999}c", 2, false},
+		{"(?i)[B-\U0001E942]", 1, false},
+		{`(?si:[B-\x{1E942}])`, 1, false},
+		{"(?i)[а-я]+-größe", 8, true},
+	} {
+		filters := slices.Repeat([]query.Condition{{Regexp: true, Value: c.pattern}}, c.times)
+		if _, err := query.Compile(query.Query{Kind: query.Streams, Filters: filters}); (err == nil) != c.allowed {
+			t.Errorf("%d times %.20q: got %v", c.times, c.pattern, err)
+		}
 	}
 }

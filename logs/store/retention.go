@@ -8,28 +8,43 @@ import (
 	"time"
 
 	"skein.dev/skein/api/history"
+	"skein.dev/skein/api/logsearch"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/logs/record"
 )
 
-// A share is a source of the history.Dir, which makes room in the share that has most. Each
-// machine has one, and loud streams have further ones: a flood pushes out only itself.
+// A share is a source of the history.Dir, which makes room in the share that has most. Each machine
+// has one for containers, one for events and one for audit lines. Loud streams, and the other
+// streams of a loud namespace, have further ones: a flood pushes out only itself.
 const (
-	loudBytes = headBytes / 4 // of one stream in one head
-	// loudShares bounds the further shares of this machine. A copy has one: a worker that lies
-	// could else take as many.
+	loudBytes = headBytes / 4 // in one head
+	// loudShares bounds the further shares of this machine's containers, of which a namespace gets
+	// two at most. A copy has one: a worker that lies could else take as many.
 	loudShares = 16
 )
 
 // assignShares divides the streams of a head among the shares of its machine.
 func assignShares(origin member.Name, isOwn bool, streams []*streamLines) map[member.Name][]*streamLines {
+	type group struct {
+		source    logsearch.Source
+		namespace string
+	}
+	sizes := map[group]int{} // without the loud streams
+	for _, s := range streams {
+		if s.size < loudBytes {
+			sizes[group{s.stream.Source, s.stream.Namespace}] += s.size + record.StreamSize(s.stream)
+		}
+	}
 	shares := map[member.Name][]*streamLines{}
 	for _, s := range streams {
-		share, number := origin, uint32(0)
-		if isOwn { // not by pod, whose name is another with each rollout
-			number = crc32.ChecksumIEEE([]byte(s.stream.Namespace+"/"+s.stream.Container)) % loudShares
+		share, number, isLoud := origin, uint32(0), s.size >= loudBytes
+		if s.stream.Source != logsearch.Container {
+			share += "_" + member.Name(s.stream.Source)
+		} else if isOwn {
+			number = crc32.ChecksumIEEE(fmt.Append(nil, s.stream.Namespace, isLoud)) % loudShares
 		}
-		if s.size >= loudBytes {
-			share = member.Name(fmt.Sprintf("%s_%x", origin, number))
+		if isLoud || sizes[group{s.stream.Source, s.stream.Namespace}] >= loudBytes {
+			share = member.Name(fmt.Sprintf("%s_%x", share, number))
 		}
 		shares[share] = append(shares[share], s)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"slices"
+	"syscall"
 
 	"skein.dev/skein/api/history"
 	"skein.dev/skein/logs/query"
@@ -38,7 +39,7 @@ func (s *Store) Search(ctx context.Context, plan *query.Plan, result query.Resul
 	}
 	scan := blockScan{store: s, reader: blockReader{codec: &s.codec}, plan: plan, result: result, heads: heads, verdicts: map[string]*record.Stream{}}
 	var firstErr error
-	for _, b := range blocks {
+	for _, b := range s.putOwnFirst(blocks) {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -47,6 +48,20 @@ func (s *Store) Search(ctx context.Context, plan *query.Plan, result query.Resul
 		}
 	}
 	return firstErr
+}
+
+// putOwnFirst returns the blocks with copies last: those of a worker can be made to use up the
+// time of each search.
+func (s *Store) putOwnFirst(blocks []history.Block) []history.Block {
+	var own, copies []history.Block
+	for _, b := range blocks {
+		if findOrigin(b) == s.cfg.Self {
+			own = append(own, b)
+		} else {
+			copies = append(copies, b)
+		}
+	}
+	return append(own, copies...)
 }
 
 // blockScan is one search's way through the blocks.
@@ -82,10 +97,12 @@ func (s *blockScan) searchBlock(ctx context.Context, b history.Block) error {
 		if words := s.plan.WordHashes(); len(words) > 0 && !r.findFilter(c).mayHaveAll(words) {
 			continue
 		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if err := s.store.logDamage(b, r.readChunk(c, stream, func(l record.Line) { s.plan.OfferLine(l, s.result) })); err != nil {
+		err := r.readChunk(c, stream, func(l record.Line) {
+			if ctx.Err() == nil { // one line can take a second
+				s.plan.OfferLine(l, s.result)
+			}
+		})
+		if err := cmp.Or(s.store.logDamage(b, err), ctx.Err()); err != nil {
 			return err
 		}
 	}
@@ -122,10 +139,10 @@ func (s *Store) handleDamage(b history.Block, err error) error {
 	return s.logDamage(b, err)
 }
 
-// logDamage logs, once an hour at most, that a part of a block cannot be read for good. It returns
-// all other errors.
+// logDamage logs, once an hour at most, that a part of a block cannot be read for good, as on a bad
+// sector. It returns all other errors.
 func (s *Store) logDamage(b history.Block, err error) error {
-	if !errors.Is(err, record.ErrDamaged) && !errors.Is(err, errOtherVersion) {
+	if !errors.Is(err, record.ErrDamaged) && !errors.Is(err, errOtherVersion) && !errors.Is(err, syscall.EIO) {
 		return err
 	}
 	if !s.damageLogged.Swap(true) {

@@ -201,6 +201,47 @@ func TestAFloodPushesOutOnlyItself(t *testing.T) {
 	})
 }
 
+func TestAFloodOfManyStreamsPushesOutNothingOfOthers(t *testing.T) {
+	for _, source := range []logsearch.Source{logsearch.Container, logsearch.Event} {
+		synctest.Test(t, func(t *testing.T) {
+			f := start(t, 1<<20)
+			f.write("quiet", "kept")
+			for range 3 {
+				f.restart()
+				time.Sleep(time.Second)
+				var lines record.Batch
+				for i, text := range makeNoise(17) {
+					stream := &record.Stream{Source: source, Namespace: "other", Pod: fmt.Sprint("pod", i)}
+					if source == logsearch.Event { // a worker may write them anywhere
+						stream.Namespace = stream.Pod
+					}
+					lines.Add(record.Line{Stream: stream, Time: time.Now().UnixNano(), Text: []byte(text)})
+				}
+				f.Append("p1", &lines, nil)
+			}
+			f.restart()
+			f.expect(query.Query{Pod: "quiet"}, "kept")
+		})
+	}
+}
+
+func TestABadSectorDoesNotStopTheCursor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := start(t, 1<<20)
+		f.write("a", "lost")
+		f.restart()
+		path := f.listFiles("p1/*")[0]
+		must(t, os.Remove(path))
+		must(t, os.Symlink("/proc/self/mem", path)) // its first page gives EIO
+		f.write("a", "next")
+		page, err := f.ReadFrom(0, math.MaxInt64)
+		must(t, err)
+		if got := listTexts(page.Lines); !slices.Equal(got, []string{"next"}) {
+			t.Errorf("got %q", got)
+		}
+	})
+}
+
 func TestADiskThatTakesNothingIsWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := start(t, 1<<30)

@@ -1,0 +1,55 @@
+package logs
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"time"
+
+	"skein.dev/skein/logs/query"
+)
+
+const (
+	// maxTurns bounds the requests that one peer works on; a further one waits for waitWithin.
+	maxTurns   = 4
+	waitWithin = 10 * time.Second
+)
+
+// turns admits requests, one of each user at a time. It is safe for concurrent use.
+type turns struct {
+	mu    sync.Mutex // guards the fields below
+	users map[string]bool
+	freed chan struct{} // is closed, and replaced, when a turn ends
+}
+
+func newTurns() *turns { return &turns{users: map[string]bool{}, freed: make(chan struct{})} }
+
+// takeTurn waits until it is the user's turn, which endTurn must end. Its error is a [query.Refusal].
+func (t *turns) takeTurn(ctx context.Context, user string) error {
+	ctx, cancel := context.WithTimeout(ctx, waitWithin)
+	defer cancel()
+	for {
+		t.mu.Lock()
+		isFree, freed := len(t.users) < maxTurns && !t.users[user], t.freed
+		if isFree {
+			t.users[user] = true
+		}
+		t.mu.Unlock()
+		if isFree {
+			return nil
+		}
+		select {
+		case <-freed:
+		case <-ctx.Done():
+			return query.Refusal{Status: http.StatusTooManyRequests, Reason: "too many searches are at work"}
+		}
+	}
+}
+
+func (t *turns) endTurn(user string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.users, user)
+	close(t.freed)
+	t.freed = make(chan struct{})
+}
