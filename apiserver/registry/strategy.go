@@ -2,6 +2,7 @@ package registry
 
 import (
 	"context"
+	"reflect"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/api/operation"
@@ -62,6 +63,9 @@ func (s strategy) PrepareForUpdate(ctx context.Context, obj, old runtime.Object)
 }
 
 func (s strategy) Validate(ctx context.Context, obj runtime.Object) field.ErrorList {
+	if hasVastQuantity(reflect.ValueOf(obj)) {
+		return s.refuseVastQuantity()
+	}
 	if s.rules.Validate == nil {
 		return nil
 	}
@@ -69,6 +73,9 @@ func (s strategy) Validate(ctx context.Context, obj runtime.Object) field.ErrorL
 }
 
 func (s strategy) ValidateUpdate(ctx context.Context, obj, old runtime.Object) field.ErrorList {
+	if hasVastQuantity(reflect.ValueOf(obj)) && !hasVastQuantity(reflect.ValueOf(old)) {
+		return s.refuseVastQuantity()
+	}
 	if s.rules.ValidateUpdate == nil {
 		return nil
 	}

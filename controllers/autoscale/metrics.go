@@ -173,7 +173,10 @@ func addParam(r *rest.Request, name, value string) *rest.Request {
 
 // milliValue returns thousandths of q, and the most that there are where they would overflow.
 func milliValue(q resource.Quantity) int64 {
-	if q.CmpInt64(resource.MaxMilliValue) > 0 {
+	if q.IsZero() {
+		return 0
+	}
+	if q.AsApproximateFloat64() >= float64(resource.MaxMilliValue) { // Cmp would write out 1e999999999
 		return math.MaxInt64
 	}
 	return q.MilliValue()
