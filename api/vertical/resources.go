@@ -19,10 +19,13 @@ func Amount(list corev1.ResourceList, r corev1.ResourceName) int64 {
 	if r == corev1.ResourceCPU {
 		scale = resource.Milli
 	}
-	if q.Cmp(*resource.NewScaledQuantity(MaxAmount, scale)) > 0 {
+	switch {
+	case q.Sign() <= 0:
+		return 0
+	case q.AsApproximateFloat64() > MaxAmount*math.Pow10(int(scale)): // Cmp would write out 1e999999999
 		return MaxAmount
 	}
-	return max(q.ScaledValue(scale), 0)
+	return q.ScaledValue(scale)
 }
 
 // Quantity is the reverse of [Amount].

@@ -107,7 +107,7 @@ func checkPolicy(p Policy) error {
 		return errors.New("containerName is required")
 	case p.StartupBoost != nil:
 		return errNoBoost
-	case p.OOMBumpUpRatio != nil && p.OOMBumpUpRatio.CmpInt64(1) < 0:
+	case p.OOMBumpUpRatio != nil && (p.OOMBumpUpRatio.IsZero() || p.OOMBumpUpRatio.AsApproximateFloat64() < 1):
 		return errors.New("oomBumpUpRatio must be at least 1")
 	case p.OOMMinBumpUp != nil && p.OOMMinBumpUp.Sign() < 0:
 		return errors.New("oomMinBumpUp must not be negative")
@@ -115,7 +115,7 @@ func checkPolicy(p Policy) error {
 		return errors.New("controlledResources: only cpu and memory can be controlled")
 	}
 	for _, r := range scaledResources() {
-		if most, ok := p.MaxAllowed[r]; ok && most.Cmp(p.MinAllowed[r]) < 0 {
+		if most, ok := p.MaxAllowed[r]; ok && (most.Sign() < 0 || Amount(p.MaxAllowed, r) < Amount(p.MinAllowed, r)) {
 			return fmt.Errorf("maxAllowed of %s is less than minAllowed", r)
 		}
 	}
@@ -165,22 +165,37 @@ func precedes(a, b *Autoscaler) bool {
 
 // FindInstallation returns the Deployment of upstream's default recommender or of its
 // updater, nil if none runs. The mesh leaves all autoscalers to these. Only one whose
-// account has rights in the whole cluster counts, or the owner of any namespace could
-// switch autoscaling off for all.
+// account has an autoscaler's role in the whole cluster counts, or the owner of any namespace could
+// switch autoscaling off for all. The bindings are walked once at most.
 func FindInstallation(deployments iter.Seq[*appsv1.Deployment], bindings iter.Seq[*rbacv1.ClusterRoleBinding]) *appsv1.Deployment {
+	var accounts map[rbacv1.Subject]bool
 	for d := range deployments {
 		pod := &d.Spec.Template.Spec
 		if d.Spec.Replicas != nil && *d.Spec.Replicas == 0 || !slices.ContainsFunc(pod.Containers, isUpstreamProgram) {
 			continue
 		}
-		account := rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: d.Namespace, Name: pod.ServiceAccountName}
-		for b := range bindings {
-			if slices.Contains(b.Subjects, account) {
-				return d
-			}
+		if accounts == nil {
+			accounts = collectAutoscalerAccounts(bindings)
+		}
+		if accounts[rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: d.Namespace, Name: pod.ServiceAccountName}] {
+			return d
 		}
 	}
 	return nil
+}
+
+// collectAutoscalerAccounts returns who has a role that is named as upstream's manifests and the
+// charts name theirs, or cluster-admin.
+func collectAutoscalerAccounts(bindings iter.Seq[*rbacv1.ClusterRoleBinding]) map[rbacv1.Subject]bool {
+	accounts := map[rbacv1.Subject]bool{}
+	for b := range bindings {
+		if role := b.RoleRef.Name; role == "cluster-admin" || strings.Contains(role, "vpa") || strings.Contains(role, "vertical-pod-autoscaler") {
+			for _, s := range b.Subjects {
+				accounts[s] = true
+			}
+		}
+	}
+	return accounts
 }
 
 func isUpstreamProgram(c corev1.Container) bool {

@@ -38,10 +38,14 @@ func TestAPodGetsTheTargetWithinPolicyAndLimitRanges(t *testing.T) {
 		{"the most for a pod is shared out", twice, ``, `{type: Pod, max: {cpu: 450m}}`, "200/400 25/50"},
 		{"without what others have", twice, `{containerName: b, mode: "Off"}`, `{type: Pod, max: {cpu: 500m}}`, "150/300 100/200"},
 		{"and so is the least", twice, ``, `{type: Pod, min: {cpu: 900m}}`, "801/1602 101/202"},
+		{"a vast exponent takes no time", `{}`, `{containerName: a, minAllowed: {cpu: "1e999999999"}, maxAllowed: {cpu: "1e999999999"}, oomBumpUpRatio: "1e999999999"}`, ``, "100000000000000/0 50/0"},
 		{"nothing overflows", `{requests: {cpu: 1m}, limits: {cpu: 1E}}`, ``, ``, "400/100000000000000 50/100000000000000"},
 	} {
-		v := parse[vertical.Autoscaler](t, `{spec: {resourcePolicy: {containerPolicies: [`+row.policy+`]}},
+		v := parse[vertical.Autoscaler](t, `{spec: {targetRef: {name: web}, resourcePolicy: {containerPolicies: [`+row.policy+`]}},
 			status: {recommendation: {containerRecommendations: [{containerName: a, target: {cpu: 400m, memory: "0"}}, {containerName: b, target: {cpu: 50m}}]}}}`)
+		if err := vertical.Check(v); err != nil {
+			t.Errorf("%s: %v", row.name, err)
+		}
 		text := `spec: {containers: [{name: a, resources: ` + row.resources + `}, {name: b, resources: ` + row.resources + `}]}`
 		pod := parse[corev1.Pod](t, text)
 		c := vertical.Apply(v, pod, []*corev1.LimitRange{parse[corev1.LimitRange](t, `spec: {limits: [`+row.limits+`]}`)})
@@ -86,7 +90,8 @@ func TestAPodBelongsToTheOldestAutoscalerOfItsOwners(t *testing.T) {
 }
 
 func TestOnlyAnInstallationWithRightsInTheClusterCounts(t *testing.T) {
-	binding := parse[rbacv1.ClusterRoleBinding](t, `subjects: [{kind: ServiceAccount, namespace: vpa, name: own}]`)
+	binding := parse[rbacv1.ClusterRoleBinding](t, `{roleRef: {name: "system:vpa-actor"}, subjects: [{kind: ServiceAccount, namespace: vpa, name: own}]}`)
+	other := parse[rbacv1.ClusterRoleBinding](t, `{roleRef: {name: "system:auth-delegator"}, subjects: [{kind: ServiceAccount, namespace: tenant, name: own}]}`)
 	for _, row := range []struct {
 		namespace, container string
 		replicas             int
@@ -102,7 +107,7 @@ func TestOnlyAnInstallationWithRightsInTheClusterCounts(t *testing.T) {
 	} {
 		d := parse[appsv1.Deployment](t, fmt.Sprintf(`{metadata: {namespace: %s}, spec: {replicas: %d, template: {spec: {serviceAccountName: own, containers: [{%s}]}}}}`,
 			row.namespace, row.replicas, row.container))
-		if got := vertical.FindInstallation(slices.Values([]*appsv1.Deployment{d}), slices.Values([]*rbacv1.ClusterRoleBinding{binding})) != nil; got != row.want {
+		if got := vertical.FindInstallation(slices.Values([]*appsv1.Deployment{d}), slices.Values([]*rbacv1.ClusterRoleBinding{binding, other})) != nil; got != row.want {
 			t.Errorf("%+v: got %t", row, got)
 		}
 	}

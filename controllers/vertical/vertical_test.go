@@ -204,7 +204,7 @@ func TestAnAutoscalerFromItsDefinitionToUpstreamsInstallation(t *testing.T) {
 	c.expect("after a move", c.reconcile()+c.readTarget(), target)
 
 	_, err := c.server.Admin.RbacV1().ClusterRoleBindings().Create(t.Context(), parse[rbacv1.ClusterRoleBinding](t,
-		`{metadata: {name: vpa}, roleRef: {kind: ClusterRole, name: view}, subjects: [{kind: ServiceAccount, namespace: default, name: own}]}`), metav1.CreateOptions{})
+		`{metadata: {name: vpa}, roleRef: {kind: ClusterRole, name: "system:vpa-actor"}, subjects: [{kind: ServiceAccount, namespace: default, name: own}]}`), metav1.CreateOptions{})
 	must(t, err)
 	_, err = c.server.Admin.AppsV1().Deployments("default").Create(t.Context(), parse[appsv1.Deployment](t, `{metadata: {name: theirs}, spec: {selector: {matchLabels: {a: b}},
 		template: {metadata: {labels: {a: b}}, spec: {serviceAccountName: own, containers: [{name: c, image: vpa-recommender}]}}}}`), metav1.CreateOptions{})
