@@ -181,9 +181,14 @@ func isHelpersFault(err error) bool {
 
 // leave does all steps. After a failure it can be called again.
 func (l *leaving) leave(ctx context.Context) error {
+	return l.leaveOrAbandon(ctx, context.WithoutCancel(ctx))
+}
+
+// leaveOrAbandon is leave, but the undo and the last steps, which outlast ctx, end with outer.
+func (l *leaving) leaveOrAbandon(ctx, outer context.Context) error {
 	if err := l.drainAndResign(ctx); err != nil {
 		l.say(l.name + " stays: undoing what was done")
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoWithin)
+		ctx, cancel := context.WithTimeout(outer, undoWithin)
 		defer cancel()
 		if undo := l.undo(ctx); undo != nil {
 			return errors.Join(err, hint.Add(fmt.Errorf("undo: %w", undo), "the mesh itself goes on trying to undo it"))
@@ -191,7 +196,7 @@ func (l *leaving) leave(ctx context.Context) error {
 		return err
 	}
 	// There is no way back from here, so the time is not the caller's.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoWithin)
+	ctx, cancel := context.WithTimeout(outer, undoWithin)
 	defer cancel()
 	if err := l.retryUntilDone(ctx, l.deleteObjects); err != nil {
 		return hint.Add(err, "say it again: what is done stays done")

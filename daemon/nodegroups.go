@@ -3,6 +3,7 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -65,10 +66,16 @@ func (s scaledMesh) CheckRemovals(ctx context.Context) func(name string) error {
 	}
 }
 
-// checkRemoval returns why the mesh should not lose a peer, nil if it can. A worker can always go.
+// checkRemoval returns why the mesh should not lose a peer, nil if it can. A worker can go unless its pods
+// run on without its daemon.
 func checkRemoval(m *status.Mesh, name string) error {
 	if !m.Quorum {
 		return errors.New("the mesh has no quorum")
+	}
+	if slices.ContainsFunc(m.Peers, func(p status.Peer) bool {
+		return p.Name == name && !p.Stranger && (p.Health == string(member.Stopped) || p.Health == string(member.Restarting))
+	}) {
+		return errors.New("its daemon is stopped or restarts, and its pods run on")
 	}
 	if !slices.ContainsFunc(m.Peers, func(p status.Peer) bool { return p.Name == name && !p.Worker && !p.Stranger }) {
 		return nil
@@ -102,10 +109,10 @@ func (s scaledMesh) Forget(ctx context.Context, name string) error {
 	return s.removePeer(ctx, name, true)
 }
 
-// removePeer does what `skein remove` does, but heeds PodDisruptionBudgets. If it is cut off, the
-// mesh undoes or completes it.
-func (s scaledMesh) removePeer(ctx context.Context, name string, isOff bool) error {
-	ctx, cancel := context.WithTimeout(ctx, removeWithin)
+// removePeer does what `skein remove` does, but heeds PodDisruptionBudgets. It ends at once with
+// the role: the next holder goes on, or the mesh undoes or completes it.
+func (s scaledMesh) removePeer(role context.Context, name string, isOff bool) error {
+	ctx, cancel := context.WithTimeout(role, removeWithin)
 	defer cancel()
 	m, err := meshStatus(ctx, s.peer.client)
 	if err != nil {
@@ -125,5 +132,8 @@ func (s scaledMesh) removePeer(ctx context.Context, name string, isOff bool) err
 		return err
 	}
 	l.keep = l.keepOnPeer
-	return l.leave(ctx)
+	if p := s.peer.membership.findPeer(name); p != nil { // what the last holder has changed is this one's to undo
+		_ = json.Unmarshal([]byte(p.Annotations[removalAnnotation]), &l.progress) // mostly there is none
+	}
+	return l.leaveOrAbandon(ctx, role)
 }

@@ -33,3 +33,12 @@ func TestTheAutoscalerNeverTakesWhatTheQuorumNeeds(t *testing.T) {
 		}
 	}
 }
+
+func TestTheAutoscalerKeepsAMachineWhosePodsRunWithoutItsDaemon(t *testing.T) {
+	for _, health := range []string{"Stopped", "Restarting"} {
+		m := &status.Mesh{Quorum: true, Peers: []status.Peer{{Name: "w", Worker: true, Health: health}}}
+		if checkRemoval(m, "w") == nil {
+			t.Errorf("a worker that is %s may go", health)
+		}
+	}
+}
