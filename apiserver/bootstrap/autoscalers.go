@@ -17,6 +17,7 @@ func addAutoscalerRoles(role func(string, []rbacv1.Subject, ...rbacv1.PolicyRule
 	role("system:skein-cluster-autoscaler", accountSubjects("cluster-autoscaler-controller"), // tokens and removals are the daemon's
 		newRule("mesh.skein.dev", resourceNames("nodegroups/status"), "update"),
 		newRule("", resourceNames("nodes"), "update"),
+		newRule("snapshot.storage.k8s.io", resourceNames("volumesnapshotcontents"), "list"),
 		newRule("", resourceNames("pods/eviction"), "create"),
 		record)
 }

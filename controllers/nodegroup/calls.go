@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"sync"
 	"time"
 
@@ -21,6 +20,9 @@ import (
 const (
 	listTimeout   = 30 * time.Second
 	deleteTimeout = 10 * time.Minute
+	revokeTimeout = 2 * time.Second
+	// maxLists and maxCalls bound what runs at a time: each may be a process in the daemon's cgroup.
+	maxLists, maxCalls = 8, 32
 )
 
 // inventory is what a provider has last said of a group.
@@ -48,6 +50,7 @@ func (c *Controller) observeGroups(ctx context.Context) []plan.Group {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	var asking sync.WaitGroup
+	slots := make(chan struct{}, maxLists)
 	for i, shared := range all {
 		g := *shared
 		g.APIVersion, g.Kind = meshv1.SchemeGroupVersion.String(), "NodeGroup" // events go by them
@@ -60,7 +63,11 @@ func (c *Controller) observeGroups(ctx context.Context) []plan.Group {
 		case owners[source] != g.Name:
 			fresh[i] = inventory{problem: "its machines are those of the older group " + owners[source]}
 		case time.Since(fresh[i].at) >= busyPeriod-leastPause || fresh[i].nodes != nodes || len(groups[i].Results) > 0 || g.Generation != g.Status.ObservedGeneration:
-			asking.Go(func() { fresh[i] = c.listMachines(ctx, &g, nodes) })
+			slots <- struct{}{}
+			asking.Go(func() {
+				fresh[i] = c.listMachines(ctx, &g, nodes)
+				<-slots
+			})
 		}
 	}
 	asking.Wait()
@@ -115,6 +122,7 @@ func (c *Controller) beginCalls(g plan.Group, calls []plan.Call) {
 func (c *Controller) makeCalls(ctx context.Context, add func(run.Key)) error {
 	var running sync.WaitGroup
 	defer running.Wait()
+	slots := make(chan struct{}, maxCalls)
 	for {
 		select {
 		case <-ctx.Done():
@@ -122,8 +130,14 @@ func (c *Controller) makeCalls(ctx context.Context, add func(run.Key)) error {
 		case <-c.calls.Wake():
 		}
 		for next := range c.calls.Take() {
+			select {
+			case <-ctx.Done():
+				return nil
+			case slots <- struct{}{}:
+			}
 			running.Go(func() {
 				err := c.makeCall(ctx, next)
+				<-slots
 				c.mu.Lock()
 				defer c.mu.Unlock()
 				uid, name := next.group.UID, next.Machine.Name
@@ -141,7 +155,7 @@ func (c *Controller) makeCalls(ctx context.Context, add func(run.Key)) error {
 func (c *Controller) makeCall(ctx context.Context, next *call) error {
 	m := next.Machine
 	c.kit.Log.InfoContext(ctx, "cluster autoscaler acts on a machine", "nodeGroup", next.group.Name, "machine", m.Name, "call", string(next.Verb))
-	peer := cmp.Or(m.Node, path.Base(cmp.Or(m.ID, m.Name))) // it may have joined without getting as far as a Node
+	peer := plan.PeerName(&m)
 	switch next.Verb {
 	case plan.Leave:
 		return c.Mesh.Leave(ctx, peer)
@@ -156,7 +170,13 @@ func (c *Controller) makeCall(ctx context.Context, next *call) error {
 		}
 		ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
 		defer cancel()
-		return p.Delete(ctx, m)
+		awaited := 0
+		for _, other := range next.group.Status.Machines {
+			if plan.IsAwaited(&other) {
+				awaited++
+			}
+		}
+		return p.Delete(ctx, m, awaited)
 	}
 }
 
@@ -174,6 +194,8 @@ func (c *Controller) createMachine(ctx context.Context, g *meshv1.NodeGroup, nam
 		return token, address, err
 	})
 	if err != nil && revoke != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeTimeout) // also if the role has moved
+		defer cancel()
 		return errors.Join(err, revoke(ctx))
 	}
 	return err

@@ -77,6 +77,7 @@ type Controller struct {
 	decided     time.Time
 	inventories map[types.UID]inventory
 	told        map[types.UID]string // why no group grows for a pod
+	unready     map[spell]time.Time  // when each was first seen
 
 	mu      sync.Mutex // guards the fields below
 	busy    map[types.UID]map[string]bool
@@ -123,7 +124,7 @@ const allGroups = "all groups"
 
 func (c *Controller) forgetAll() {
 	c.calls.Take()
-	c.decided, c.inventories, c.told = time.Time{}, map[types.UID]inventory{}, nil
+	c.decided, c.inventories, c.told, c.unready = time.Time{}, map[types.UID]inventory{}, nil, nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.busy, c.results = map[types.UID]map[string]bool{}, map[types.UID]map[string]plan.Result{}
@@ -187,10 +188,12 @@ func choosePeriod(s *meshv1.NodeGroupStatus) time.Duration {
 
 func (c *Controller) observeCluster(ctx context.Context) plan.Cluster {
 	groups := c.observeGroups(ctx) // first: providers may take a while
+	c.timeUnreadyMachines(groups)
 	checkRemovals := sync.OnceValue(func() func(string) error { return c.Mesh.CheckRemovals(ctx) })
 	cluster := plan.Cluster{
 		Groups: groups, Nodes: listOldestFirst[*corev1.Node](c.nodes), NewSimulation: c.NewSimulation, Now: time.Now(),
 		CheckQuorum: func(node string) error { return checkRemovals()(node) }, Suffix: func() string { return rand.String(5) },
+		CheckSnapshots: newSnapshotCheck(ctx, c.kit.Client.CoreV1().RESTClient()),
 	}
 	if len(groups) > 0 {
 		for _, obj := range c.pods.GetStore().List() {
@@ -200,6 +203,29 @@ func (c *Controller) observeCluster(ctx context.Context) plan.Cluster {
 		cluster.Volumes = listOldestFirst[*corev1.PersistentVolume](c.volumes)
 	}
 	return cluster
+}
+
+// spell is one stretch of time in which a machine is Unready.
+type spell struct {
+	group   types.UID
+	machine string
+	since   int64
+}
+
+// timeUnreadyMachines sets UnreadyFor, by the monotonic clock. It begins anew with the role, and
+// after a provider's failure, during which phases stand still.
+func (c *Controller) timeUnreadyMachines(groups []plan.Group) {
+	seen, now := map[spell]time.Time{}, time.Now()
+	for i, g := range groups {
+		groups[i].UnreadyFor = map[string]time.Duration{}
+		for _, m := range g.Status.Machines {
+			if key := (spell{g.UID, m.Name, m.Since.Unix()}); m.Phase == meshv1.MachineUnready && g.Problem == "" {
+				seen[key] = cmp.Or(c.unready[key], now)
+				groups[i].UnreadyFor[m.Name] = now.Sub(seen[key])
+			}
+		}
+	}
+	c.unready = seen
 }
 
 // carryOut writes a group's status and then does what it says.

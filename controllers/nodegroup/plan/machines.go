@@ -33,6 +33,9 @@ const (
 // nor a node that labels itself has a say.
 func (p *planner) matchMachines(g *group) {
 	for _, m := range g.plan.Status.Machines {
+		if m.Phase == meshv1.MachineComing && g.Results[m.Name].Err != nil && m.ID != m.Name {
+			m.ID, m.Node = "", "" // that was a guess: the instance is likelier another's
+		}
 		g.machines = append(g.machines, &m)
 	}
 	var strangers []Instance
@@ -44,7 +47,7 @@ func (p *planner) matchMachines(g *group) {
 		}
 	}
 	for _, in := range strangers { // most providers choose names themselves
-		if i := slices.IndexFunc(g.machines, func(m *meshv1.Machine) bool { return m.ID == "" && m.Phase == meshv1.MachineComing }); i >= 0 {
+		if i := slices.IndexFunc(g.machines, func(m *meshv1.Machine) bool { return IsAwaited(m) && g.Results[m.Name].Err == nil }); i >= 0 {
 			g.machines[i].ID = in.ID
 		} else if !slices.ContainsFunc(g.machines, func(m *meshv1.Machine) bool { return m.ID == in.ID }) {
 			g.machines = append(g.machines, &meshv1.Machine{Name: in.ID, ID: in.ID, Phase: meshv1.MachineUnregistered, Since: p.timestamp()})
@@ -60,6 +63,19 @@ func (p *planner) matchMachines(g *group) {
 		}
 		p.claimed[m.Node] = true
 	}
+}
+
+// IsAwaited reports whether a machine was asked for and its provider has not listed it yet.
+func IsAwaited(m *meshv1.Machine) bool { return m.ID == "" && m.Phase == meshv1.MachineComing }
+
+// PeerName returns a machine's name in the mesh, which it may have joined without getting as far as a Node.
+func PeerName(m *meshv1.Machine) string { return cmp.Or(m.Node, path.Base(cmp.Or(m.ID, m.Name))) }
+
+// isForeign reports whether a machine of the status names a node that the provider neither lists
+// nor has listed as the group's.
+func (p *planner) isForeign(g *group, m *meshv1.Machine) bool {
+	n := p.nodes[PeerName(m)]
+	return n != nil && n.Labels[GroupLabel] != g.Name && g.findInstance(m) == nil
 }
 
 // findNode returns the node whose name an instance's ID ends in, or else the oldest that has it as its providerID.
@@ -110,6 +126,9 @@ func (p *planner) advanceMachine(g *group, m *meshv1.Machine) (gone bool) {
 		}
 		return false
 	}
+	if m.Phase != meshv1.MachineComing && p.isForeign(g, m) {
+		return true
+	}
 	switch m.Phase {
 	case meshv1.MachineComing:
 		p.awaitMachine(g, m)
@@ -137,20 +156,26 @@ func (p *planner) advanceMachine(g *group, m *meshv1.Machine) (gone bool) {
 // awaitMachine waits for a machine that was asked for, and gives it up if it does not come.
 func (p *planner) awaitMachine(g *group, m *meshv1.Machine) {
 	node, in := p.nodes[m.Node], g.findInstance(m)
+	late := p.Now.Sub(m.Since.Time) >= g.Spec.ProvisionTimeout.Duration
 	var why string
 	switch result := g.Results[m.Name]; {
-	case isUsable(node) && node.Labels[GroupLabel] == g.Name:
+	case isUsable(node) && (late || node.Labels[GroupLabel] == g.Name):
 		p.setPhase(m, meshv1.MachineReady, "")
 		g.plan.Status.Failures = 0
 		g.tell(g.NodeGroup, false, "MachineReady", "machine %s is ready as node %s", m.Name, m.Node)
+		return
+	case isUsable(node): // it gets its labels now
 		return
 	case result.Err != nil:
 		why = result.Err.Error()
 	case in != nil && in.Failure != "":
 		why = in.Failure
-	case p.Now.Sub(m.Since.Time) >= g.Spec.ProvisionTimeout.Duration && !g.Busy[m.Name]:
+	case late && !g.Busy[m.Name]:
 		why = fmt.Sprintf("it was not ready within %v", g.Spec.ProvisionTimeout.Duration)
 	default:
+		if g.Busy[m.Name] {
+			p.creating++
+		}
 		return
 	}
 	g.tell(g.NodeGroup, true, "FailedToScaleUpGroup", "machine %s has not come: %s", m.Name, why)
@@ -158,8 +183,16 @@ func (p *planner) awaitMachine(g *group, m *meshv1.Machine) {
 		s.BackoffUntil = new(metav1.NewTime(p.timestamp().Add(min(firstBackoff<<min(max(s.Failures, 0), 4), longestBackoff))))
 		s.Failures, g.failure = s.Failures+1, why
 	}
+	if node != nil { // it may have worked while nobody looked: it goes as others that are not ready do
+		p.setPhase(m, meshv1.MachineUnready, why)
+		return
+	}
+	if p.isForeign(g, m) {
+		p.setPhase(m, meshv1.MachineUnregistered, why)
+		return
+	}
 	// A node that nobody knows the machine of may be this one's, with a vote in the store.
-	if i := slices.IndexFunc(p.Nodes, func(n *corev1.Node) bool { return !p.claimed[n.Name] && !n.CreationTimestamp.Before(&m.Since) }); i >= 0 && node == nil {
+	if i := slices.IndexFunc(p.Nodes, func(n *corev1.Node) bool { return !p.claimed[n.Name] && !n.CreationTimestamp.Before(&m.Since) }); i >= 0 {
 		p.setPhase(m, meshv1.MachineUnregistered, "")
 		g.tell(g.NodeGroup, true, "Unregistered", "machine %s is not deleted, for it may be node %s: nodes must have the name of their machine, or its ID as providerID", m.Name, p.Nodes[i].Name)
 		return
@@ -168,10 +201,17 @@ func (p *planner) awaitMachine(g *group, m *meshv1.Machine) {
 	g.plan.Calls = append(g.plan.Calls, Call{Leave, *m})
 }
 
-// leaveMesh has the mesh let go of the machine. If it does not, the machine stays.
+// leaveMesh has the mesh let go of the machine. If it does not, the machine stays. Every
+// deletion passes here, so here is the last look for data.
 func (p *planner) leaveMesh(g *group, m *meshv1.Machine) {
+	var hold string
+	if node := p.nodes[m.Node]; node != nil {
+		hold = cmp.Or(p.findHold(g, node), p.findPodWithData(node))
+	}
 	switch result := g.Results[m.Name]; {
 	case g.Busy[m.Name]:
+	case hold != "":
+		p.keepMachine(g, m, hold)
 	case result.Verb != Leave && g.findInstance(m) == nil && isUsable(p.nodes[m.Node]): // it is not the group's
 		p.setPhase(m, meshv1.MachineReady, "")
 	case result.Verb != Leave:
@@ -213,7 +253,7 @@ func (p *planner) deleteMachine(g *group, m *meshv1.Machine) (gone bool) {
 	case in != nil && due && !in.Deleting:
 		// By way of the mesh: it may have joined late.
 		p.setPhase(m, meshv1.MachineLeaving, m.Message)
-		g.plan.Calls = append(g.plan.Calls, Call{Leave, *m})
+		p.leaveMesh(g, m)
 	case in == nil && (m.Message == "" || due):
 		g.plan.Calls = append(g.plan.Calls, Call{Forget, *m})
 	}

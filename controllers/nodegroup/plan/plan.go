@@ -62,6 +62,9 @@ type Group struct {
 	Busy map[string]bool
 	// Results are the calls that have ended since the status was written, by machine.
 	Results map[string]Result
+	// UnreadyFor is how long the caller has itself seen machines Unready, by name. Time in which
+	// nobody looked, or by which a clock has jumped, must not count against them.
+	UnreadyFor map[string]time.Duration
 }
 
 // Verb names a call to the provider or the mesh. All can be repeated but Create.
@@ -99,6 +102,8 @@ type Cluster struct {
 	NewSimulation func() Simulation
 	// CheckQuorum returns why the mesh cannot do without a peer now, nil if it can.
 	CheckQuorum func(node string) error
+	// CheckSnapshots returns nil if it is sure that no snapshot is on a node's disk.
+	CheckSnapshots func(node string) error
 	// Suffix returns what tells a new machine from all others.
 	Suffix func() string
 	Now    time.Time
@@ -139,6 +144,8 @@ type planner struct {
 	places     []string                 // the nodes in it that take pods, in the order in which they are filled
 	wanted     map[string]bool          // nodes on which pods that wait will run
 	imagined   int                      // counts the nodes that are only in the simulation
+	daemons    map[string][]*corev1.Pod // the pods that DaemonSets would have on these
+	creating   int32                    // counts the calls of Create that are under way or planned
 }
 
 // group is a group while it is decided on.
@@ -152,6 +159,7 @@ type group struct {
 // Decide returns what to do now.
 func Decide(c Cluster) Plan {
 	p := &planner{Cluster: c, nodes: map[string]*corev1.Node{}, podsOn: map[string][]*corev1.Pod{}, claimed: map[string]bool{}, wanted: map[string]bool{}}
+	p.daemons = map[string][]*corev1.Pod{}
 	for _, n := range c.Nodes {
 		p.nodes[n.Name] = n
 	}

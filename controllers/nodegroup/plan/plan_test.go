@@ -46,6 +46,7 @@ func newWorld(t *testing.T) *world {
 	w.Cluster = plan.Cluster{
 		Now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), NewSimulation: func() plan.Simulation { return rules.NewSimulation() },
 		CheckQuorum: func(string) error { return w.veto }, Suffix: func() string { made++; return fmt.Sprint(made) },
+		CheckSnapshots: func(string) error { return nil },
 	}
 	w.addNode("fixed", "4")
 	w.Now = w.Now.Add(time.Hour)
@@ -91,6 +92,14 @@ func (w *world) addPod(node, cpu, spec string) *corev1.Pod {
 func (w *world) expect(after time.Duration, want string, words ...string) {
 	w.Helper()
 	w.Now = w.Now.Add(after)
+	for i, g := range w.Groups {
+		w.Groups[i].UnreadyFor = map[string]time.Duration{}
+		for _, m := range g.Status.Machines {
+			if m.Phase == meshv1.MachineUnready {
+				w.Groups[i].UnreadyFor[m.Name] = g.UnreadyFor[m.Name] + after
+			}
+		}
+	}
 	next := plan.Decide(w.Cluster)
 	var done []string
 	said := ""
@@ -239,7 +248,7 @@ func TestWhatKeepsANodeIsSaid(t *testing.T) {
 	volume := func(key, value string) func(*world, *corev1.Pod) {
 		return func(w *world, _ *corev1.Pod) {
 			w.Nodes[1].Labels[key] = value
-			w.Volumes = append(w.Volumes, parse[corev1.PersistentVolume](w, `{metadata: {name: data}, spec: {claimRef: {name: c},
+			w.Volumes = append(w.Volumes, parse[corev1.PersistentVolume](w, `{metadata: {name: data}, spec: {
 				nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: `+key+`, operator: In, values: [`+value+`]}]}]}}}}`))
 		}
 	}
@@ -265,7 +274,10 @@ func TestWhatKeepsANodeIsSaid(t *testing.T) {
 		"a budget":             {annotate("safe-to-evict", "true", budget), "PodDisruptionBudget b"},
 		"a volume of no pod":   {volume("example.com/node", "a"), "volume data is on its disk"},
 		"not one of the zone":  {volume("topology.kubernetes.io/zone", "z"), "a Draining"},
-		"the quorum":           {func(w *world, _ *corev1.Pod) { w.veto = errors.New("its vote is needed") }, "its vote is needed"},
+		"a snapshot": {func(w *world, _ *corev1.Pod) {
+			w.CheckSnapshots = func(string) error { return errors.New("snapshot s") }
+		}, "a Ready snapshot s"},
+		"the quorum": {func(w *world, _ *corev1.Pod) { w.veto = errors.New("its vote is needed") }, "its vote is needed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -337,4 +349,123 @@ func TestTheMeshForgetsASilentMachineOnlyOnceItIsDeleted(t *testing.T) {
 	w.endCall(plan.Forget, "a", nil)
 	w.Nodes = w.Nodes[:1]
 	w.expect(0, "create g-1")
+}
+
+func TestAMachineThatHasJoinedWhileNobodyLookedIsNotGivenUp(t *testing.T) {
+	w := newWorld(t)
+	w.addGroup("g", "minSize: 2, maxSize: 2")
+	w.expect(0, "create g-1, create g-2")
+	w.Groups[0].Instances = []plan.Instance{{ID: "g-1"}, {ID: "g-2"}}
+	w.addNode("g-1", "4")
+	w.addNode("g-2", "4").Status.Conditions = nil
+	w.expect(time.Hour, "", "g-1 Ready", "g-2 Unready")
+}
+
+func TestWhatKeepsAMachineThatIsNotReady(t *testing.T) {
+	for said, change := range map[string]func(*world){
+		"a Leaving": func(*world) {},
+		"a Unready pod app/p0 has data in its volume d": func(w *world) {
+			w.addPod("a", "1", "volumes: [{name: d, hostPath: {path: /d}}]").DeletionTimestamp = new(metav1.NewTime(w.Now))
+		},
+		"a Unready pod app/p0 has the annotation": func(w *world) {
+			w.addPod("a", "1", "").Annotations = map[string]string{"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"}
+		},
+		"a Unready most nodes of the group": func(w *world) { w.Nodes[3].Status.Conditions = nil },
+		"a Unready \n": func(w *world) {
+			w.Now = w.Now.Add(time.Hour)
+			w.Groups[0].Spec.ScaleDown.UnreadyTime.Duration = time.Hour
+		},
+	} {
+		w := newWorld(t)
+		w.addGroup("g", "minSize: 2, maxSize: 2", "a", "b")
+		w.addNode("other", "4")
+		w.addNode("a", "4").Status.Conditions = nil
+		w.addNode("b", "4")
+		w.expect(0, "")
+		change(w)
+		w.expect(20*time.Minute, "", said)
+	}
+}
+
+func TestAMachineThatJoinsWhileItsDeletionFailsKeepsItsData(t *testing.T) {
+	w := newWorld(t)
+	w.addGroup("g", "maxSize: 1", "a")
+	w.Groups[0].Status.Machines = []meshv1.Machine{{Name: "a", ID: "a", Phase: meshv1.MachineDeleting}}
+	w.addNode("a", "4")
+	w.addPod("a", "1", "volumes: [{name: d, hostPath: {path: /d}}]")
+	w.expect(0, "", "machine a stays")
+}
+
+func TestAFailedCreateDoesNotCostAnotherItsMachine(t *testing.T) {
+	w := newWorld(t)
+	w.addGroup("g", "minSize: 2, maxSize: 2")
+	w.expect(0, "create g-1, create g-2")
+	w.Groups[0].Instances = []plan.Instance{{ID: "i-7"}}
+	w.expect(0, "")
+	w.endCall(plan.Create, "g-1", errors.New("quota"))
+	w.expect(0, "leave g-1")
+	if all := w.Groups[0].Status.Machines; all[0].ID != "" || all[1].ID != "i-7" {
+		t.Errorf("got %+v", all)
+	}
+}
+
+func TestAForgedStatusRemovesNoOtherNode(t *testing.T) {
+	for _, phase := range []meshv1.MachinePhase{meshv1.MachineComing, meshv1.MachineUnready, meshv1.MachineLeaving, meshv1.MachineDeleting} {
+		for _, node := range []string{"", "fixed"} {
+			w := newWorld(t)
+			w.addNode("other", "4")
+			w.Nodes[0].Status.Conditions = nil
+			w.Nodes[1].CreationTimestamp = metav1.Time{}
+			w.addGroup("g", "maxSize: 1")
+			w.Groups[0].Status.Machines = []meshv1.Machine{{Name: "fixed", Node: node, Phase: phase, Since: metav1.NewTime(w.Now)}}
+			for range 3 {
+				w.expect(time.Hour, "")
+			}
+		}
+	}
+}
+
+func TestProvidersMakeFewMachinesAtATime(t *testing.T) {
+	w := newWorld(t)
+	w.addGroup("g", "minSize: 1000, maxSize: 1000")
+	first := plan.Decide(w.Cluster).Groups[0]
+	if len(first.Calls) != 16 {
+		t.Fatalf("%d calls", len(first.Calls))
+	}
+	w.Groups[0].Status, w.Groups[0].Busy = first.Status, map[string]bool{}
+	for _, c := range first.Calls[1:] {
+		w.Groups[0].Busy[c.Machine.Name] = true
+	}
+	w.expect(0, "create g-17")
+}
+
+// countingSimulation counts the pods that are put on nodes.
+type countingSimulation struct {
+	plan.Simulation
+	placed *int
+}
+
+func (s countingSimulation) SetPod(p *corev1.Pod, node string) {
+	if s.Simulation.SetPod(p, node); node != "" {
+		*s.placed++
+	}
+}
+
+func TestATenantsHopelessPodsCostLittleAndStarveNobody(t *testing.T) {
+	w := newWorld(t)
+	w.addGroup("g", fourCores)
+	w.DaemonSets = append(w.DaemonSets, &appsv1.DaemonSet{})
+	w.addPod("fixed", "4", "")
+	w.addPod("", "1", "").Namespace = "modest"
+	huge := w.addPod("", "1000", "")
+	for i := range 1000 {
+		pod := *huge
+		pod.UID = types.UID(fmt.Sprint("huge", i))
+		w.Pods = append(w.Pods, &pod)
+	}
+	placed, simulate := 0, w.NewSimulation
+	w.NewSimulation = func() plan.Simulation { return countingSimulation{simulate(), &placed} }
+	if w.expect(0, "create g-1"); placed > 20 {
+		t.Errorf("%d pods were placed", placed)
+	}
 }

@@ -58,7 +58,7 @@ func (p *planner) scaleDown() {
 			continue
 		}
 		if m.Phase == meshv1.MachineUnready {
-			if calm && p.Now.Sub(m.Since.Time) >= g.Spec.ScaleDown.UnreadyTime.Duration {
+			if calm && g.UnreadyFor[m.Name] >= g.Spec.ScaleDown.UnreadyTime.Duration {
 				calm = false
 				p.beginRemoval(g, m, meshv1.MachineLeaving, "not ready")
 			}
@@ -87,7 +87,10 @@ func (p *planner) findNeed(g *group, m *meshv1.Machine, spared int32) string {
 	case why != "":
 	case !ready && 2*len(slices.DeleteFunc(slices.Clone(p.Nodes), isUsable)) > len(p.Nodes):
 		why = "most nodes are not ready: the fault is hardly theirs"
+	case !ready && g.countMachines(meshv1.MachineUnready) > max(g.countMachines(meshv1.MachineReady), 1):
+		why = "most nodes of the group are not ready: the fault is hardly theirs"
 	case !ready:
+		why = p.findPodWithData(node)
 	case g.findInstance(m) == nil:
 		why = "the provider does not list it"
 	case g.countMachines(meshv1.MachineReady)-spared <= g.minSize():
@@ -120,7 +123,7 @@ func (p *planner) findHold(g *group, node *corev1.Node) string {
 	var held []string
 	other := renameNode(node, "another node")
 	for _, pv := range p.Volumes {
-		if a := pv.Spec.NodeAffinity; a != nil && a.Required != nil && pv.Spec.ClaimRef != nil {
+		if a := pv.Spec.NodeAffinity; a != nil && a.Required != nil {
 			if s, err := nodeaffinity.NewNodeSelector(a.Required); err == nil && s.Match(node) && !s.Match(other) {
 				held = append(held, pv.Name)
 			}
@@ -129,7 +132,29 @@ func (p *planner) findHold(g *group, node *corev1.Node) string {
 	if len(held) > 0 {
 		return "volume " + slices.Min(held) + " is on its disk"
 	}
+	if err := p.CheckSnapshots(node.Name); err != nil {
+		return err.Error()
+	}
 	return ""
+}
+
+// findPodWithData returns why a pod keeps even a node that is not ready: its wish, or a local volume.
+// One that is being deleted counts, for all are on a node that has been silent for some minutes.
+func (p *planner) findPodWithData(node *corev1.Node) string {
+	var held []string
+	for _, pod := range p.podsOn[node.Name] {
+		switch wish := pod.Annotations[safeToEvict]; {
+		case staysWithNode(pod) || isExpendable(pod) || wish == "true":
+		case wish == "false" || wish == "on-completion":
+			held = append(held, pod.Namespace+"/"+pod.Name+" has the annotation "+safeToEvict+"="+wish)
+		case findLocalVolume(pod) != "":
+			held = append(held, pod.Namespace+"/"+pod.Name+" has data in its volume "+findLocalVolume(pod))
+		}
+	}
+	if len(held) == 0 {
+		return ""
+	}
+	return "pod " + slices.Min(held)
 }
 
 // findLoad says so if pods request too much of a node for it to go. Those that are there only

@@ -25,6 +25,10 @@ const (
 	expendableBelow = -10
 	// maxWaiting bounds the work of one decision; further pods are for the next.
 	maxWaiting = 1000
+	// maxDaemons bounds the pods of DaemonSets on a node that is imagined; the oldest sets count.
+	maxDaemons = 100
+	// maxCreating bounds the machines that providers make at a time; further ones are asked for later.
+	maxCreating = 16
 )
 
 // IsWaiting reports whether a pod waits for room that a new machine could have.
@@ -98,20 +102,37 @@ func (p *planner) placeWaitingPods() []*corev1.Pod {
 	if len(waiting) == 0 || len(p.groups) == 0 {
 		return nil
 	}
-	sortLargestFirst(waiting)
+	waiting = takeInTurns(waiting, maxWaiting)
 	p.simulate()
 	places := slices.Clone(p.places)
 	for _, g := range p.groups {
 		template := p.findTemplate(g)
 		for i := int32(0); template != nil && i < g.countMachines(meshv1.MachineComing); i++ {
-			places = append(places, p.imagineNode(template))
+			places = append(places, p.imagineNode(template).Name)
 		}
 	}
-	return slices.DeleteFunc(waiting[:min(len(waiting), maxWaiting)], func(pod *corev1.Pod) bool {
+	return slices.DeleteFunc(waiting, func(pod *corev1.Pod) bool {
 		node := p.placePod(pod, places)
 		p.wanted[node] = true
 		return node != ""
 	})
+}
+
+// takeInTurns returns at most n of the pods, the most important and then the largest first.
+// Namespaces take turns, or one's hopeless pods would keep all others from being looked at.
+func takeInTurns(all []*corev1.Pod, n int) []*corev1.Pod {
+	sortLargestFirst(all)
+	if len(all) <= n {
+		return all
+	}
+	turn, seen := make(map[*corev1.Pod]int, len(all)), map[string]int{}
+	for _, pod := range all {
+		turn[pod] = seen[pod.Namespace]
+		seen[pod.Namespace]++
+	}
+	slices.SortStableFunc(all, func(a, b *corev1.Pod) int { return cmp.Compare(turn[a], turn[b]) })
+	sortLargestFirst(all[:n])
+	return all[:n]
 }
 
 func requestsOf(pod *corev1.Pod) corev1.ResourceList {
@@ -156,6 +177,7 @@ func (p *planner) tryGroup(g *group, waiting []*corev1.Pod) *option {
 		obstacle = map[string]string{"ProviderFailed": "its provider fails", "Backoff": "in backoff after failed scale-up"}[reason]
 	}
 	template := p.findTemplate(g)
+	var empty *corev1.Node // one for all pods that it refuses
 	for _, pod := range waiting {
 		switch {
 		case obstacle != "":
@@ -166,16 +188,25 @@ func (p *planner) tryGroup(g *group, waiting []*corev1.Pod) *option {
 			o.refusals[pod] = "max node group size reached"
 			continue
 		default:
-			node := p.imagineNode(template)
+			if empty == nil {
+				empty = p.imagineNode(template)
+			} else {
+				p.simulation.SetNode(empty)
+			}
+			node := empty.Name
 			if why := p.simulation.Judge(pod)(node); why != "" {
 				p.simulation.RemoveNode(node)
 				o.refusals[pod] = why
 				continue
 			}
+			empty = nil
 			p.simulation.SetPod(pod, node)
 			o.nodes, o.size = append(o.nodes, node), o.size+weigh(template.Status.Allocatable)
 		}
 		o.helped, o.use = append(o.helped, pod), o.use+weigh(requestsOf(pod))
+	}
+	if empty != nil {
+		p.dropImaginedNode(empty.Name)
 	}
 	o.use /= max(o.size, 1e-9)
 	return o
@@ -186,23 +217,32 @@ func (p *planner) undoOption(o *option) {
 		p.simulation.SetPod(pod, "")
 	}
 	for _, node := range o.nodes {
-		p.simulation.RemoveNode(node)
+		p.dropImaginedNode(node)
 	}
 }
 
+func (p *planner) dropImaginedNode(name string) {
+	for _, pod := range p.daemons[name] {
+		p.simulation.SetPod(pod, "")
+	}
+	delete(p.daemons, name)
+	p.simulation.RemoveNode(name)
+}
+
 // imagineNode adds a node like the template to the simulation, with the pods of DaemonSets that
-// it would get, and returns its name.
-func (p *planner) imagineNode(template *corev1.Node) string {
+// it would get.
+func (p *planner) imagineNode(template *corev1.Node) *corev1.Node {
 	p.imagined++
 	n := renameNode(template, fmt.Sprintf("new node %d", p.imagined)) // no real one has such a name
 	p.simulation.SetNode(n)
 	for _, ds := range p.DaemonSets {
-		if start, _ := daemonset.ShouldRun(ds, n); start {
+		if start, _ := daemonset.ShouldRun(ds, n); start && len(p.daemons[n.Name]) < maxDaemons {
 			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: ds.Namespace, Labels: ds.Spec.Template.Labels, UID: ds.UID + types.UID(n.Name)}, Spec: ds.Spec.Template.Spec}
 			p.simulation.SetPod(pod, n.Name)
+			p.daemons[n.Name] = append(p.daemons[n.Name], pod)
 		}
 	}
-	return n.Name
+	return n
 }
 
 // renameNode returns a node that is like n in all but its name, also where labels repeat that.
@@ -247,6 +287,10 @@ func (p *planner) findTemplate(g *group) *corev1.Node {
 }
 
 func (p *planner) addMachines(g *group, n int32, why string) {
+	if n = min(n, maxCreating-p.creating); n <= 0 {
+		return
+	}
+	p.creating += n
 	for range n {
 		m := &meshv1.Machine{Name: g.Name + "-" + p.Suffix(), Phase: meshv1.MachineComing, Since: p.timestamp()}
 		g.machines, g.plan.Calls = append(g.machines, m), append(g.plan.Calls, Call{Create, *m})

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -61,13 +62,13 @@ func (c *command) Create(ctx context.Context, name string, invite Invite) error 
 }
 
 // Delete implements Provider.
-func (c *command) Delete(ctx context.Context, m meshv1.Machine) error {
+func (c *command) Delete(ctx context.Context, m meshv1.Machine, _ int) error {
 	_, err := c.run(ctx, nil, "", "delete", c.group, cmp.Or(m.ID, m.Name))
 	return err
 }
 
 func checkName(name string) error {
-	if ok, _ := regexp.MatchString(plainName, name); !ok { // the expression is valid
+	if ok, _ := regexp.MatchString(plainName, name); !ok || strings.Contains(name+"/", "/../") { // the expression is valid
 		return fmt.Errorf("%.80q is no name", name)
 	}
 	return nil
@@ -89,8 +90,10 @@ func (c *command) run(ctx context.Context, env []string, token string, args ...s
 	}
 	var out, complaint tailBuffer
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &complaint, time.Second
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	runtime.LockOSThread() // Pdeathsig follows the thread, which another goroutine could end
+	defer runtime.UnlockOSThread()
 	err := cmd.Run()
 	if err != nil && !errors.Is(err, exec.ErrWaitDelay) { // it may leave a virtual machine running, with its output
 		text := strings.TrimSpace(string(complaint.kept))

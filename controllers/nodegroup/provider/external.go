@@ -150,7 +150,7 @@ func (e *external) Create(ctx context.Context, _ string, _ Invite) error {
 }
 
 // Delete implements Provider.
-func (e *external) Delete(ctx context.Context, m meshv1.Machine) error {
+func (e *external) Delete(ctx context.Context, m meshv1.Machine, awaited int) error {
 	return e.withSession(func(s *session) {
 		if m.ID != "" {
 			node := message{}.withText(1, m.ID).withText(2, cmp.Or(m.Node, m.ID))
@@ -159,7 +159,7 @@ func (e *external) Delete(ctx context.Context, m meshv1.Machine) error {
 		}
 		s.call(ctx, "Refresh", nil)
 		there := slices.DeleteFunc(s.listInstances(ctx), func(in plan.Instance) bool { return in.Deleting })
-		if target := s.call(ctx, "NodeGroupTargetSize", message{}.withText(1, e.group)).number(1); int(target) > len(there) {
+		if target := s.call(ctx, "NodeGroupTargetSize", message{}.withText(1, e.group)).number(1); int(target) > len(there)+awaited {
 			s.call(ctx, "NodeGroupDecreaseTargetSize", message{}.withNumber(1, -1).withText(2, e.group))
 		}
 	})

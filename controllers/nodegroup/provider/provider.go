@@ -27,8 +27,9 @@ type Provider interface {
 	List(ctx context.Context) (plan.Inventory, error)
 	// Create makes one machine, under the name if it can. It may return before that has joined.
 	Create(ctx context.Context, name string, invite Invite) error
-	// Delete deletes a machine, or takes back the request for one that has no ID.
-	Delete(ctx context.Context, m meshv1.Machine) error
+	// Delete deletes a machine, or takes back the request for one that has no ID. awaited is
+	// the number of others without an ID, whose requests must stand.
+	Delete(ctx context.Context, m meshv1.Machine, awaited int) error
 }
 
 // Invite returns a join token for one machine, and the address at which to use it.
@@ -62,6 +63,9 @@ func Find(dir, name, id string) (Provider, error) {
 	}
 	if s.Address != "" {
 		return newExternal(dir, s, id)
+	}
+	if filepath.Clean(id) != id { // a program may make a path of it
+		return nil, fmt.Errorf("id %q: no part between slashes may be empty, . or .. for a command", id)
 	}
 	if err := checkTrusted(program); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("there is no provider %s in %s; every full peer needs it", name, dir)

@@ -58,8 +58,8 @@ esac`), 0o700))
 	p, err = Find(dir, "rack", "big")
 	must(t, err)
 	must(t, p.Create(t.Context(), "good", invite))
-	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "good", ID: "m1"}))
-	expectError(t, p.Delete(t.Context(), meshv1.Machine{Name: "--all"}), "is no name")
+	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "good", ID: "m1"}, 0))
+	expectError(t, p.Delete(t.Context(), meshv1.Machine{Name: "--all"}, 0), "is no name")
 	log, _ := os.ReadFile(filepath.Join(dir, "log"))
 	if diff := cmp.Diff("create big good full-false 192.0.2.1:6443 []\ncreate big bad full-false 192.0.2.1:6443 []\n"+
 		"create big good full-true 192.0.2.1:6443 []\ndelete big m1\n", string(log)); diff != "" {
@@ -74,7 +74,7 @@ esac`), 0o700))
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	expectError(t, p.Delete(ctx, meshv1.Machine{Name: "slow"}), "deadline exceeded")
+	expectError(t, p.Delete(ctx, meshv1.Machine{Name: "slow"}, 0), "deadline exceeded")
 }
 
 func TestOnlyWhatTheAdministratorHasPutThereIsRun(t *testing.T) {
@@ -84,6 +84,10 @@ func TestOnlyWhatTheAdministratorHasPutThereIsRun(t *testing.T) {
 	find := func(name string) error { _, err := Find(dir, name, "g"); return err }
 	expectError(t, find("../../bin/sh"), "no name")
 	expectError(t, find("other"), "there is no provider other")
+	for _, id := range []string{"a/../../etc", "big/.", "big/"} {
+		_, err := Find(dir, "rack", id)
+		expectError(t, err, "between slashes")
+	}
 	for _, open := range []string{program, dir} {
 		must(t, os.Chmod(open, 0o777))
 		expectError(t, find("rack"), "others than root may write")
@@ -137,8 +141,8 @@ func TestExternalGRPCIsSpokenAsItsProtoFileSays(t *testing.T) {
 		t.Errorf("%+v: %s", got, diff)
 	}
 	must(t, p.Create(t.Context(), "g-1", nil))
-	must(t, p.Delete(t.Context(), meshv1.Machine{ID: "a", Node: "n"}))
-	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "g-1"}))
+	must(t, p.Delete(t.Context(), meshv1.Machine{ID: "a", Node: "n"}, 0))
+	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "g-1"}, 0))
 	for _, want := range []string{
 		"Refresh ", "NodeGroups ", "NodeGroupNodes \x0a\x01g", "NodeGroupTemplateNodeInfo \x0a\x01g", "NodeGroupIncreaseSize \x08\x01\x12\x01g",
 		"NodeGroupDeleteNodes \x0a\x06\x0a\x01a\x12\x01n\x12\x01g", "Refresh ", "NodeGroupNodes \x0a\x01g", "NodeGroupTargetSize \x0a\x01g",
@@ -149,6 +153,12 @@ func TestExternalGRPCIsSpokenAsItsProtoFileSays(t *testing.T) {
 		}
 		if got := <-requests; got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "g-1"}, 1))
+	for len(requests) > 0 {
+		if got := <-requests; strings.HasPrefix(got, "NodeGroupDecrease") {
+			t.Error("the request for another machine was taken back")
 		}
 	}
 	for id, want := range map[string]string{"x": "<nil>", "y": "has no group y"} { // a template is optional
