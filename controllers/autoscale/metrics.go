@@ -105,8 +105,9 @@ func (c *metricsClient) fetchObject(ctx context.Context, m *autoscalingv2.Object
 	return out, err
 }
 
-// fetchCustom returns a custom metric by the names of its objects. Some adapters
-// register only the older version of the API.
+// fetchCustom returns a custom metric by the names of its objects. Some adapters register
+// only the older version of the API, which the mesh does not serve: it is asked first, or the
+// mesh's own figures would hide theirs.
 func (c *metricsClient) fetchCustom(ctx context.Context, objects string, m autoscalingv2.MetricIdentifier, of labels.Selector) (Samples, error) {
 	series, err := selectorText(m.Selector)
 	if err != nil {
@@ -117,8 +118,8 @@ func (c *metricsClient) fetchCustom(ctx context.Context, objects string, m autos
 		r := c.api.Get().AbsPath("/apis/custom.metrics.k8s.io", version, "namespaces", c.namespace, objects, m.Name)
 		return scale.GetJSON(ctx, addParam(addParam(r, "labelSelector", of.String()), "metricLabelSelector", series), &list)
 	}
-	if err = fetch("v1beta2"); apierrors.IsNotFound(err) && fetch("v1beta1") == nil {
-		err = nil
+	if err = fetch("v1beta1"); apierrors.IsNotFound(err) {
+		err = fetch("v1beta2")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("unable to get metric %s: unable to fetch metrics from custom metrics API: %w", m.Name, err)

@@ -165,6 +165,14 @@ func TestEachTypeOfMetricIsReadWhereItsAPIHasIt(t *testing.T) {
 	}
 }
 
+func TestAnAdapterOfTheOlderAPIIsNotHiddenByTheMeshsOwn(t *testing.T) {
+	c := newCluster(t)
+	c.add("h", `metrics: [{type: Object, object: {describedObject: {kind: Service, name: s}, metric: {name: hits}, target: {type: Value, value: "10"}}}]`)
+	c.answer("/apis/custom.metrics.k8s.io/v1beta2/namespaces/app/services/s/hits", `{"value":"10"}`)
+	c.answer("/apis/custom.metrics.k8s.io/v1beta1/namespaces/app/services/s/hits", `{"value":"20"}`)
+	c.expect("h", "4 [scale status]", "SuccessfulRescale New size: 4")
+}
+
 func TestAMetricThatIsMissingKeepsOthersFromScalingDownButNotUp(t *testing.T) {
 	c := newCluster(t)
 	c.add("h", atOnce+`metrics: [{type: Pods, pods: {metric: {name: gone}, target: {averageValue: "1"}}}, `+queue+"]")

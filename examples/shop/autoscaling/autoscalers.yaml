@@ -1,6 +1,7 @@
 # The shop grows with its load, and needs nothing installed for that:
 #
-#   kubectl apply -f examples/shop/autoscaling
+#   kubectl apply -f examples/shop/autoscaling   # after examples/shop
+#   bin/skein lab exec p1 -- curl -sk --rate 200/s --resolve shop.example:443:198.18.0.210 'https://shop.example/[1-30000]' >/dev/null &
 #   kubectl -n shop get hpa --watch
 #   skein logs -n shop --search answered   # also what pods said that are gone again
 apiVersion: autoscaling/v2
