@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/ingress/feed"
 )
 
@@ -18,6 +19,8 @@ const (
 	// A data plane that fails is replaced at once, unless the one before has failed less than so long ago. That is
 	// more than it takes to find out that one hangs.
 	failsAgainWithin = 30 * time.Second
+	// answerAtStop is how long a server that stops waits for an answer. That is more than its withdrawal takes.
+	answerAtStop = 2 * time.Second
 )
 
 // child is one life of the data plane.
@@ -95,10 +98,12 @@ func (s *Server) startChild(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	forget := context.AfterFunc(ctx, func() { time.AfterFunc(answerAtStop, orders.Close) })
 	ctx, kill := context.WithCancel(context.WithoutCancel(ctx)) // its requests have a moment to finish
 	c := &child{orders: orders, kill: kill, ended: make(chan struct{}), broken: make(chan struct{})}
 	s.child = c
 	s.children.Go(func() {
+		defer forget()
 		defer kill()
 		defer close(c.ended)
 		c.status = s.cfg.RunDataPlane(ctx, theirs)
@@ -109,7 +114,7 @@ func (s *Server) startChild(ctx context.Context) error {
 	}
 	defer asking.Close()
 	context.AfterFunc(ctx, questions.Close)
-	s.children.Go(func() { s.answerQuestions(questions) })
+	s.children.Go(func() { s.answerQuestions(ctx, questions) })
 	files := []int{int(asking.Fd())}
 	if s.cfg.AccessLog != nil {
 		lines, writing, err := os.Pipe()
@@ -154,19 +159,21 @@ func (s *Server) retireChild() {
 }
 
 // answerQuestions answers a data plane until the channel is closed.
-func (s *Server) answerQuestions(questions *feed.Channel) {
+func (s *Server) answerQuestions(ctx context.Context, questions *feed.Channel) {
 	defer questions.Close()
 	for {
 		var q feed.Question
 		if _, err := questions.Receive(&q); err != nil {
 			return
 		}
+		began := time.Now()
 		if q.Trouble != nil {
 			s.tellOfTrouble(*q.Trouble)
 		}
 		if questions.Send(q.Address.IsValid() && (s.cfg.IsInside(q.Address) || s.hasAddress(q.Address))) != nil {
 			return
 		}
+		_ = sleep.For(ctx, 3*time.Since(began)) // questions that never stop get a quarter of a core
 	}
 }
 

@@ -21,6 +21,10 @@ import (
 	"skein.dev/skein/ingress/route"
 )
 
+// maxEndpoints is how many endpoints the backends of one namespace may have before further backends get none.
+// Each port has a list of its own, so a few objects could make millions.
+const maxEndpoints = 50_000
+
 // serviceSource finds the pods of services.
 type serviceSource struct {
 	services corelisters.ServiceLister
@@ -70,16 +74,30 @@ func (s *Server) resolveBackends(all map[feed.BackendKey]bool, known map[feed.Ba
 		}
 	}
 	stale, out := s.stale.Take(), make(map[feed.BackendKey]*feed.Endpoints, len(all))
+	var first, last []feed.BackendKey // those that are served stay so
 	for key := range all {
+		if e := known[key]; e != nil && e.Refused != feed.ErrTooMany {
+			first = append(first, key)
+		} else {
+			last = append(last, key)
+		}
+	}
+	counts := map[string]int{} // by namespace
+	for _, key := range append(first, last...) {
+		if counts[key.Service.Namespace] >= maxEndpoints {
+			out[key] = &feed.Endpoints{Refused: feed.ErrTooMany}
+			continue
+		}
 		e := known[key]
 		_, changed := stale[key.Service]
 		if e != nil && e.Alias && !changed {
 			_, changed = stale[types.NamespacedName{Namespace: s.findAliasedNamespace(key.Service)}]
 		}
-		if e == nil || changed {
+		if e == nil || changed || e.Refused == feed.ErrTooMany {
 			e = s.findEndpoints(key)
 		}
 		out[key] = e
+		counts[key.Service.Namespace] += len(e.All)
 	}
 	return out, nil
 }

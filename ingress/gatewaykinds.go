@@ -123,7 +123,8 @@ func (k *gatewayKinds) listObjects() (all []gateway.Object, complete bool) {
 			return nil, false
 		}
 		for _, obj := range w.informer.GetStore().List() {
-			if o, ok := obj.(gateway.Object); ok {
+			_, unfit := obj.(*unstructured.Unstructured) // see convertObject
+			if o, ok := obj.(gateway.Object); ok && !unfit {
 				all = append(all, o)
 			}
 		}

@@ -41,11 +41,14 @@ const (
 	HTTPSPort = ingressclass.HTTPSPort
 )
 
+// PartName is the name of a Server among the parts of its daemon, by which other peers learn that it fails.
+const PartName = "ingress"
+
 // Config configures a Server; Kit, RunDataPlane, Addresses and IsInside are required.
 type Config struct {
 	Kit component.Kit
 	// RunDataPlane runs dataplane.Serve with a channel, whose file it closes, and returns when that has ended. It
-	// ends it by force when ctx ends.
+	// ends it by force when ctx ends, and then returns within seconds.
 	RunDataPlane func(ctx context.Context, channel *os.File) error
 	// HangsAfter is for how long a data plane may leave the daemon without an answer; default 15 s.
 	HangsAfter time.Duration
@@ -177,7 +180,7 @@ func (s *Server) addHandlers() error {
 		{core.Pods().Informer(), cache.FilteringResourceEventHandler{FilterFunc: ingressclass.TakesPorts, Handler: reread}},
 		{core.Nodes().Informer(), cache.ResourceEventHandlerFuncs{AddFunc: republish, DeleteFunc: republish, UpdateFunc: func(before, after any) {
 			if a, ok := before.(*corev1.Node); ok {
-				if b, ok := after.(*corev1.Node); ok && (component.IsReady(a) != component.IsReady(b) || hasFailingDisk(a) != hasFailingDisk(b)) {
+				if b, ok := after.(*corev1.Node); ok && (component.IsReady(a) != component.IsReady(b) || hasFailingDisk(a) != hasFailingDisk(b) || hasFailingIngress(a) != hasFailingIngress(b)) {
 					republish(b)
 				}
 			}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"skein.dev/skein/ingress/feed"
@@ -15,6 +16,10 @@ import (
 
 // gatherWithin is how long a scrape waits for the data plane. It goes on without its metrics then.
 const gatherWithin = 3 * time.Second
+
+// maxParts bounds the messages and strings of one scrape: two bytes on the wire can be hundreds when decoded.
+// A Service with requests has some 80.
+const maxParts = 400_000
 
 // Metrics shows the metrics of the data plane, while one runs. It implements prometheus.Collector.
 type Metrics struct {
@@ -38,16 +43,16 @@ func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 	if from == nil {
 		return
 	}
-	answer := make(chan feed.Receipt, 1)
+	answer := make(chan feed.Metrics, 1)
 	go func() {
-		var r feed.Receipt
+		var r feed.Metrics
 		_ = from.orders.Call(from.hangsAfter, feed.Order{Gather: true}, &r) // Run learns of it by its own next call
 		answer <- r
 	}()
 	select {
 	case <-time.After(gatherWithin):
 	case r := <-answer:
-		for _, family := range decodeMetrics(r.Metrics) {
+		for _, family := range decodeMetrics(r.Families) {
 			for _, one := range family.Metric {
 				ch <- newRelayed(family, one)
 			}
@@ -55,10 +60,21 @@ func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// decodeMetrics leaves out what is not the ingress's, or not well-formed: a data plane that has been
+// decodeMetrics leaves out what is not the ingress's, not well-formed or too much: a data plane that has been
 // taken over is neither to speak for the API server, nor to make its metrics fail.
-func decodeMetrics(encoded [][]byte) (all []*dto.MetricFamily) {
-	for _, text := range encoded {
+func decodeMetrics(encoded []byte) (all []*dto.MetricFamily) {
+	const depth = 6 // family, metric, histogram, bucket, exemplar, label
+	for left := maxParts; left > 0; left-- {
+		text, n := protowire.ConsumeBytes(encoded)
+		if n < 0 {
+			break
+		}
+		encoded = encoded[n:]
+		parts := countParts(text, depth)
+		if parts > left {
+			continue
+		}
+		left -= parts
 		family := &dto.MetricFamily{}
 		if proto.Unmarshal(text, family) == nil && slices.ContainsFunc([]string{"nginx_ingress_controller_", "skein_gateway_", "skein_ingress_"}, func(prefix string) bool {
 			return strings.HasPrefix(family.GetName(), prefix)
@@ -68,6 +84,24 @@ func decodeMetrics(encoded [][]byte) (all []*dto.MetricFamily) {
 	}
 	all, _ = prometheus.Gatherers{prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return all, nil })}.Gather() // it returns those that pass its checks
 	return all
+}
+
+// countParts returns how many messages and strings a protocol buffer has, down to some depth. It may count
+// too many, for it takes strings for messages.
+func countParts(message []byte, depth int) (count int) {
+	for depth > 0 {
+		_, kind, size := protowire.ConsumeField(message)
+		if size < 0 {
+			break
+		}
+		if kind == protowire.BytesType {
+			_, _, tag := protowire.ConsumeTag(message)
+			part, _ := protowire.ConsumeBytes(message[tag:])
+			count += 1 + countParts(part, depth-1)
+		}
+		message = message[size:]
+	}
+	return count
 }
 
 // relayed is a metric of another process. It implements prometheus.Metric.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -18,6 +19,7 @@ import (
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/status"
 	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/gateway"
 	"skein.dev/skein/ingress/route"
@@ -94,6 +96,10 @@ func (s *Server) publishOnce(ctx context.Context, state *served, waiting map[typ
 			write(func(ctx context.Context) error { return s.writeSlices(ctx, g, state.ports, true) })
 		}
 	}
+	peers = slices.DeleteFunc(peers, func(p member.Name) bool { // it would neither write nor confirm
+		n := s.findServingNode(p)
+		return n != nil && hasFailingIngress(n)
+	})
 	if verified := s.cfg.Kit.ReplicaVerified; len(peers) == 0 || peers[0] != s.cfg.Kit.Peer {
 		clear(waiting)
 		return false, errors.Join(errs...)
@@ -136,6 +142,13 @@ func (s *Server) findServingNode(name member.Name) *corev1.Node {
 
 func hasFailingDisk(n *corev1.Node) bool {
 	return slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == member.DiskFailsTaint })
+}
+
+// hasFailingIngress reports whether a Node names the ingress among its parts that fail, as "part: why; part: why".
+func hasFailingIngress(n *corev1.Node) bool {
+	return slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == status.PartsFailing && c.Status == corev1.ConditionTrue && strings.Contains("; "+c.Message, "; "+PartName+": ")
+	})
 }
 
 // listServingPeers returns, by name, the full peers that follow changes: their daemon runs, and their

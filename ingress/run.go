@@ -41,10 +41,14 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var helpers sync.WaitGroup
+	p := &plan{
+		kinds:    &gatewayKinds{client: s.cfg.Dynamic, definitions: s.cfg.Definitions, watches: map[string]*kindWatch{}, changed: func() { s.unread.Add(gatewaySource) }},
+		gateways: served{complete: s.cfg.Definitions == nil},
+	}
 	defer func() {
 		cancel()
 		helpers.Wait()
-		s.stopServing(context.WithoutCancel(ctx))
+		s.stopServing(context.WithoutCancel(ctx), p.served)
 	}()
 	helpers.Go(func() { s.publishState(ctx) })
 	if s.cfg.Definitions != nil {
@@ -55,7 +59,10 @@ func (s *Server) Run(ctx context.Context) error {
 		})
 	}
 	s.unread.Add(ingressSource)
-	return s.followObjects(ctx, &helpers)
+	if err := s.followObjects(ctx, p, &helpers); ctx.Err() == nil {
+		return err
+	}
+	return nil
 }
 
 // plan is what the objects ask of this peer, as far as they have been read.
@@ -70,11 +77,7 @@ type plan struct {
 }
 
 // followObjects brings the sockets and the data plane up to date whenever something changes, until ctx ends.
-func (s *Server) followObjects(ctx context.Context, helpers *sync.WaitGroup) error {
-	p := &plan{
-		kinds:    &gatewayKinds{client: s.cfg.Dynamic, definitions: s.cfg.Definitions, watches: map[string]*kindWatch{}, changed: func() { s.unread.Add(gatewaySource) }},
-		gateways: served{complete: s.cfg.Definitions == nil},
-	}
+func (s *Server) followObjects(ctx context.Context, p *plan, helpers *sync.WaitGroup) error {
 	for ctx.Err() == nil {
 		began, unread := time.Now(), s.unread.Take()
 		var members <-chan struct{}
@@ -236,8 +239,10 @@ func (s *Server) closeMachinePorts() {
 }
 
 // stopServing sends the clients of Gateways to other peers, closes all sockets and waits for the data plane's end.
-func (s *Server) stopServing(ctx context.Context) {
-	if state := s.served.Swap(nil); state != nil && len(s.sockets) > 0 {
+// It goes by the plan, which no data plane may have served: a daemon that crashed has left this peer listed.
+func (s *Server) stopServing(ctx context.Context, state served) {
+	s.served.Store(nil)
+	if len(s.sockets) > 0 {
 		limited, cancel := context.WithTimeout(ctx, withdrawWithin)
 		defer cancel()
 		for _, g := range state.gateways {

@@ -3,6 +3,7 @@ package ingress
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -56,10 +57,21 @@ func (s *Server) tellOfTrouble(t feed.Trouble) {
 		return
 	}
 	about.UID = owner.GetUID()
-	if t.Refused != "" {
+	switch t.Refused { // no words of the data plane's own get into an event
+	case feed.ErrInside, feed.ErrIsolated, feed.ErrDatagrams, feed.ErrLent:
 		s.tellOnce(about, service.Name, "ExternalNameRefused", fmt.Sprintf("Service %s is of type ExternalName: %v", service.Name, t.Refused))
-		return
+	case feed.ErrTooMany:
+		s.tellOnce(about, "", "TooManyEndpoints", fmt.Sprintf("Service %s gets no requests: %v (over %d)", service.Name, t.Refused, maxEndpoints))
+	default:
+		if slices.ContainsFunc(state.Backends[t.Backend].All, func(e feed.Endpoint) bool { return e.Address == t.Pod }) {
+			s.tellOfSilentPod(about, t)
+		}
 	}
+}
+
+// tellOfSilentPod tells of a pod that took no connection, if a NetworkPolicy may be why.
+func (s *Server) tellOfSilentPod(about *corev1.ObjectReference, t feed.Trouble) {
+	service := t.Backend.Service
 	// Only the pod's own machine is let through unasked, so that a rule works by one machine and not by the next.
 	if policies, _ := s.policies.NetworkPolicies(service.Namespace).List(labels.Everything()); len(policies) > 0 { // an informer's lister does not fail
 		s.tellOnce(about, service.Name, "PodNotReached",

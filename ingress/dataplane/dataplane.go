@@ -120,16 +120,16 @@ func newServer(c Config) (*server, error) {
 
 // followOrders answers the daemon's hello, and then each order when it has been carried out.
 func (s *server) followOrders(ctx context.Context, orders *feed.Channel) error {
-	for receipt := (feed.Receipt{}); ; {
-		if err := orders.Send(receipt); err != nil {
+	for answer := any(feed.Receipt{}); ; {
+		if err := orders.Send(answer); err != nil {
 			return err
 		}
 		var o feed.Order
 		files, err := orders.Receive(&o)
-		switch receipt.Metrics = nil; {
+		switch answer = (feed.Receipt{}); {
 		case err != nil, o.Ping:
 		case o.Gather:
-			receipt.Metrics = s.gatherMetrics()
+			answer = s.gatherMetrics()
 		default:
 			err = s.carryOut(ctx, o, files)
 		}

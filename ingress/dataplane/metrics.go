@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"k8s.io/apimachinery/pkg/types"
 
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/route"
 )
 
@@ -84,14 +86,14 @@ func (all loads) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// gatherMetrics returns all metrics as a feed.Receipt has them.
-func (s *server) gatherMetrics() (out [][]byte) {
+// gatherMetrics returns the families of metrics that fit into one answer.
+func (s *server) gatherMetrics() (out feed.Metrics) {
 	m, registry := s.handler.metrics, prometheus.NewRegistry()
 	registry.MustRegister(m.ingresses.requests, m.ingresses.duration, m.routes.requests, m.routes.duration, s.loads)
 	all, _ := registry.Gather() // none of them fails
 	for _, family := range all {
-		if text, err := proto.Marshal(family); err == nil {
-			out = append(out, text)
+		if text, err := proto.Marshal(family); err == nil && len(out.Families)+protowire.SizeBytes(len(text)) <= feed.MaxMetrics {
+			out.Families = protowire.AppendBytes(out.Families, text)
 		}
 	}
 	return out

@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxMessage bounds the bytes that a data plane may send at once: whoever has taken it over is not to
-// fill the daemon's memory.
-const maxMessage = 64 << 20
+// maxMessage bounds the bytes that a data plane may send at once, but for [Metrics]: whoever has taken it
+// over is not to fill the daemon's memory.
+const maxMessage = 16 << 10
 
 // Channel is one end of a pair of Unix sockets, on which one side calls and the other answers. A
 // message is its length and its number of files, JSON, and then a byte with each file.
@@ -100,7 +100,11 @@ func (c *Channel) Receive(message any) (files []*os.File, err error) {
 		return nil, fmt.Errorf("receive message: %w", err)
 	}
 	size, count := binary.BigEndian.Uint32(head[:]), binary.BigEndian.Uint32(head[4:])
-	if !c.trusted && (size > maxMessage || count > 0) {
+	most := uint32(maxMessage)
+	if _, ok := message.(*Metrics); ok {
+		most += MaxMetrics / 3 * 4 // in base64
+	}
+	if !c.trusted && (size > most || count > 0) {
 		return nil, fmt.Errorf("receive message: it has %d bytes and %d files", size, count)
 	}
 	text := make([]byte, size)

@@ -42,7 +42,7 @@ type Endpoints struct {
 	All []Endpoint
 	// Alias says that the Service is of type ExternalName, and Outside that it leads out of the cluster.
 	Alias, Outside bool
-	// Refused is why such a Service leads nowhere; may be empty.
+	// Refused is why the Service leads nowhere; may be empty.
 	Refused Refusal
 }
 
@@ -54,7 +54,7 @@ type Endpoint struct {
 	Pod      types.NamespacedName `json:"-"`          // empty: it is none
 }
 
-// Refusal tells users why a Service of type ExternalName leads nowhere.
+// Refusal tells users why a Service leads nowhere.
 type Refusal string
 
 func (r Refusal) Error() string { return string(r) }
@@ -68,6 +68,9 @@ const (
 	ErrDatagrams Refusal = "no UDPRoute leads to one: machines trust some datagrams for coming from a peer"
 	ErrLent      Refusal = "the client certificate of a Gateway is shown to one only if it is of the Gateway's namespace"
 )
+
+// ErrTooMany is that of a backend whose namespace has used up its share of endpoints.
+const ErrTooMany Refusal = "the backends of its namespace have too many endpoints, counted for each port that a rule names"
 
 // PortKey names a port as clients know it.
 type PortKey struct {
@@ -112,7 +115,7 @@ type Hello struct{}
 // Order is each further one. With it come the files of its Sockets, in their order. The data plane
 // answers with a [Receipt] when it has carried it out.
 type Order struct {
-	// Ping asks for a receipt, and Gather for one with the metrics: neither changes anything.
+	// Ping asks for a receipt, and Gather for [Metrics]: neither changes anything.
 	Ping, Gather bool
 	Objects      []Change[Key, json.RawMessage]
 	Backends     []Change[BackendKey, *Endpoints]
@@ -130,10 +133,16 @@ type Change[K, V any] struct {
 const ShutdownGrace = 5 * time.Second
 
 // Receipt answers a Hello or an Order.
-type Receipt struct {
-	// Metrics are MetricFamily messages in Prometheus's protocol buffers.
-	Metrics [][]byte
+type Receipt struct{}
+
+// Metrics answer an Order with Gather.
+type Metrics struct {
+	// Families are MetricFamily messages in Prometheus's protocol buffers, each behind its length as a varint.
+	Families []byte
 }
+
+// MaxMetrics bounds the bytes of [Metrics.Families].
+const MaxMetrics = 4 << 20
 
 // Question is what the data plane asks of the daemon: whether Address is inside the cluster, which is
 // answered with a bool, or to tell of Trouble.

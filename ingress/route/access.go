@@ -63,7 +63,9 @@ func readAccess(i *networkingv1.Ingress) Access {
 		if !both {
 			namespace, name = i.Namespace, secret
 		}
-		if a.Users = (types.NamespacedName{Namespace: namespace, Name: name}); namespace != i.Namespace {
+		if namespace == i.Namespace {
+			a.Users = types.NamespacedName{Namespace: namespace, Name: name}
+		} else { // it is not even named: the data plane would get it
 			a.Closed = "auth-secret is in another namespace"
 		}
 	}

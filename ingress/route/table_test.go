@@ -150,3 +150,13 @@ func TestCertificatesAreFoundByHost(t *testing.T) {
 		t.Errorf("without effect are %v", got)
 	}
 }
+
+func TestATableNamesNoSecretOfAnotherNamespace(t *testing.T) {
+	for secret, want := range map[string]int{"users": 1, "ns/users": 1, "kube-system/admin": 0} {
+		i := newIngress("web", "web.example", path{prefix, "/", "web"})
+		i.Annotations["nginx.ingress.kubernetes.io/auth-type"], i.Annotations["nginx.ingress.kubernetes.io/auth-secret"] = "basic", secret
+		if got := route.NewTable([]*networkingv1.Ingress{i}).ListSecrets(); len(got) != want {
+			t.Errorf("with auth-secret %s it names %v", secret, got)
+		}
+	}
+}
