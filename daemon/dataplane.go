@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/time/rate"
 
 	"skein.dev/skein/api/osthread"
 	"skein.dev/skein/guard"
@@ -35,18 +37,75 @@ const (
 	// HTTP/2; maxFlows the clients of its UDP ports. One more ends the oldest of the address that has most.
 	// A connection costs up to 50 KiB.
 	maxVisitors, maxFlows = 8192, 2048
+	// Data planes may log logRate bytes a second, and logBurst at once, as for their stacks; in lines of maxLogLine.
+	logRate, logBurst, maxLogLine = 4 << 10, 1 << 20, 4 << 10
+	// dataPlaneEndsWithin is how long one that is killed is waited for: it may hang in the kernel.
+	dataPlaneEndsWithin = 3 * time.Second
 )
 
-// runDataPlane implements ingress.Config.RunDataPlane by a process.
-func (p *peer) runDataPlane(ctx context.Context, channel *os.File) error {
+func (p *peer) nameDataPlaneCgroup() string { return p.CgroupParent + "/ingress" }
+
+// prepareDataPlanes kills what is left of those of earlier daemons, and returns an ingress.Config.RunDataPlane.
+// One that was taken over can refuse to end with its daemon, and would keep the ports.
+func (p *peer) prepareDataPlanes(ctx context.Context) func(context.Context, *os.File) error {
+	limited, cancel := context.WithTimeout(ctx, dataPlaneEndsWithin)
+	defer cancel()
+	if err := endCgroups(limited, p.nameDataPlaneCgroup()); err != nil {
+		p.log.WarnContext(ctx, "cannot end the data plane of an earlier daemon", "err", err)
+	}
+	logged := rate.NewLimiter(logRate, logBurst)
+	return func(ctx context.Context, channel *os.File) error {
+		ended := make(chan error, 1)
+		go func() { ended <- p.runDataPlane(ctx, channel, &dataPlaneLog{to: os.Stderr, limit: logged}) }()
+		select {
+		case err := <-ended:
+			return err
+		case <-ctx.Done():
+		}
+		select {
+		case err := <-ended:
+			return err
+		case <-time.After(dataPlaneEndsWithin):
+			return errors.New("it does not end")
+		}
+	}
+}
+
+// dataPlaneLog copies whole lines behind the program's name, and drops those over a rate: a data plane is
+// neither to forge the daemon's log nor to push it out. It implements io.Writer.
+type dataPlaneLog struct {
+	to    io.Writer
+	limit *rate.Limiter // of bytes
+	line  []byte        // that has begun
+}
+
+// Write never fails: os/exec would close the pipe, and the next line end the data plane by SIGPIPE.
+func (l *dataPlaneLog) Write(text []byte) (int, error) {
+	for part := range bytes.Lines(text) {
+		part, ends := bytes.CutSuffix(part, []byte("\n"))
+		l.line = append(l.line, part[:min(len(part), maxLogLine-len(l.line))]...)
+		if !ends {
+			continue
+		}
+		if l.limit.AllowN(time.Now(), len(DataPlaneProgram)+len(l.line)) {
+			_, _ = fmt.Fprintf(l.to, "%s: %s\n", DataPlaneProgram, l.line) // the disk may be full
+		}
+		l.line = l.line[:0]
+	}
+	return len(text), nil
+}
+
+// runDataPlane runs a data plane as a process, and returns when that has ended. It is the first of a
+// namespace of PIDs, so that all ends with it that it has started.
+func (p *peer) runDataPlane(ctx context.Context, channel *os.File, logTo io.Writer) error {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe") // the file may have been replaced by another version
-	cmd.Args = []string{DataPlaneProgram, p.CgroupParent + "/ingress", p.LogLevel}
+	cmd.Args = []string{DataPlaneProgram, p.nameDataPlaneCgroup(), p.LogLevel}
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool { // those of proxies may have passwords
 		return !strings.HasPrefix(kv, "GO") && !strings.HasPrefix(kv, "SSL_CERT_") && !strings.HasPrefix(kv, "TZ=")
 	})
 	cmd.Dir, cmd.ExtraFiles = "/", []*os.File{channel}
-	cmd.Stderr = io.MultiWriter(os.Stderr) // by a pipe: with the file it could empty the daemon's log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: unix.SIGKILL}
+	cmd.Stderr = logTo // by a pipe: with the file it could empty the daemon's log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: unix.SIGKILL, Cloneflags: unix.CLONE_NEWPID}
 	cmd.Cancel = func() error { // for its stacks; it may have been stopped
 		return errors.Join(cmd.Process.Signal(unix.SIGQUIT), cmd.Process.Signal(unix.SIGCONT))
 	}

@@ -30,7 +30,7 @@ func (p *peer) makeIngress(ctx context.Context) error {
 	p.suspicions = announce.NewSuspicions(p.store, p.pool) // an address that has moved must not lead to the lost machine's pods
 	c := ingress.Config{
 		Kit: kit, Definitions: p.api.Definitions(), View: p.suspicions, IsInside: p.isInside, Domain: p.ClusterDomain,
-		Metrics: p.ingressMetrics, RunDataPlane: p.runDataPlane,
+		Metrics: p.ingressMetrics, RunDataPlane: p.prepareDataPlanes(ctx),
 	}
 	for _, a := range p.Addresses {
 		if !findOfFamily(c.Addresses, a).IsValid() {

@@ -6,6 +6,7 @@ import (
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/ingress"
 	"skein.dev/skein/link/presence"
 )
 
@@ -37,7 +38,7 @@ func (p *peer) listParts() []Part {
 	if !p.APIOnly() {
 		parts = append(parts, p.nodeParts()...) // pods, and before them what they ask for at once
 		parts = append(parts, Part{Name: "suspicions", Run: p.suspicions.Run, Restart: true})
-		parts = append(parts, Part{Name: "ingress", Run: p.ingress.Run, Restart: true}) // after pods: clients from outside ask them
+		parts = append(parts, Part{Name: ingress.PartName, Run: p.ingress.Run, Restart: true}) // after pods: clients from outside ask them
 	}
 	if p.sched != nil { // last: leading is given up first
 		parts = append(parts, Part{Name: "scheduler", Run: p.whenAuthorized(p.newRoleRunner(role.Scheduler, p.sched.Run).Run), Restart: true})

@@ -83,15 +83,24 @@ func joinCgroup(name string, pid int) error {
 }
 
 // JoinLightCgroup moves this process into the cgroup of that name, as the guard does with its own, and
-// gives that half of their weight for the CPUs.
+// gives that half of their weight for the CPUs, half of the machine's memory, and 4096 threads.
 func JoinLightCgroup(name string) error {
+	var machine unix.Sysinfo_t
+	if err := unix.Sysinfo(&machine); err != nil {
+		return fmt.Errorf("read the size of memory: %w", err)
+	}
+	memory := strconv.FormatUint(uint64(machine.Totalram)*uint64(machine.Unit)/2, 10) //nolint:unconvert // it has 32 bits on some machines
+	// The files of cgroup v1 and v2.
+	limits := map[string]string{
+		"cpu.shares": "512", "cpu.weight": "50", "memory.limit_in_bytes": memory, "memory.max": memory, "pids.max": "4096",
+	}
 	failed := joinCgroup(name, os.Getpid())
 	mounts, err := cgroupMounts()
 	for _, m := range mounts {
-		for file, weight := range map[string]string{"cpu.shares": "512", "cpu.weight": "50"} { // of cgroup v1 and v2
+		for file, limit := range limits {
 			path := filepath.Join(m, name, file)
 			if _, missing := os.Stat(path); missing == nil {
-				err = errors.Join(err, os.WriteFile(path, []byte(weight), 0))
+				err = errors.Join(err, os.WriteFile(path, []byte(limit), 0))
 			}
 		}
 	}
