@@ -116,7 +116,7 @@ func newProxyHandler(u *url.URL, r rest.Responder) http.Handler {
 		// Nothing says which certificate a pod should have; upstream checks none.
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // see above
 	}
-	return proxy.NewUpgradeAwareHandler(u, transport, true, false, proxy.NewErrorResponder(r))
+	return proxy.NewUpgradeAwareHandler(u, pageLimiter{transport}, true, false, proxy.NewErrorResponder(r))
 }
 
 // locatePod returns the address of a pod from its status.
