@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"time"
 
+	rbacv1 "k8s.io/api/rbac/v1"
 	apiextensionshelpers "k8s.io/apiextensions-apiserver/pkg/apihelpers"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -29,6 +30,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/apiserver/objects"
 	"skein.dev/skein/apiserver/registry"
 	"skein.dev/skein/apiserver/replica"
 )
@@ -46,6 +48,11 @@ func (s *Server) Informers(client kubernetes.Interface) informers.SharedInformer
 		f.resources[reflect.TypeOf(r.Kind.New())] = r
 	}
 	return f
+}
+
+// RoleBindings yields those of all namespaces from the replica: the shared objects, which nobody may change.
+func (s *Server) RoleBindings() iter.Seq[*rbacv1.RoleBinding] {
+	return objects.All[*rbacv1.RoleBinding](s.objects, rbacv1.GroupName+"/rolebindings", "")
 }
 
 // informerFactory makes the informers of known types read the replica. The groups'

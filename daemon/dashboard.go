@@ -1,11 +1,10 @@
 package daemon
 
 import (
-	"context"
+	"errors"
 	"net/http"
 
 	rbacv1 "k8s.io/api/rbac/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"skein.dev/skein/dashboard"
 )
@@ -19,11 +18,15 @@ func (p *peer) serveBrowsers(api http.Handler) http.Handler {
 	return dashboard.Guard(api)
 }
 
-// listRoleBindings reads all RoleBindings from the replica; it needs no quorum.
-func (p *peer) listRoleBindings(ctx context.Context) ([]rbacv1.RoleBinding, error) {
-	list, err := p.client.RbacV1().RoleBindings(metav1.NamespaceAll).List(ctx, metav1.ListOptions{ResourceVersion: "0"})
-	if err != nil {
-		return nil, err
+// refuseBrowsers returns an authorize of the node API by which no page uses a browser's client certificate.
+func refuseBrowsers(authorize func(*http.Request) error) func(*http.Request) error {
+	return func(r *http.Request) error {
+		if dashboard.IsBrowserWithCertificate(r) {
+			return errors.New("a browser's client certificate does not count here: ask through the API")
+		}
+		return authorize(r)
 	}
-	return list.Items, nil
 }
+
+// listRoleBindings yields all RoleBindings of the replica; it needs no quorum.
+func (p *peer) listRoleBindings(yield func(*rbacv1.RoleBinding) bool) { p.api.RoleBindings()(yield) }

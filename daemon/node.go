@@ -218,7 +218,7 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 		CgroupRoot: n.CgroupParent, ClusterDNS: n.record.Settings.dnsAddresses(), ClusterDomain: n.ClusterDomain,
 		PodCIDRs: n.record.PodCIDRs, Listen: net.JoinHostPort("", strconv.Itoa(n.NodePort)),
 		TLS: n.nodeAPI.serving, ImportImages: n.engine.Import,
-		Authorize: n.nodeAPI.authorize, Limit: n.clients.Limit, Version: n.version, HostPorts: &n.hostPorts, Isolate: n.isolatePod, Labels: n.topologyLabels(),
+		Authorize: refuseBrowsers(n.nodeAPI.authorize), Limit: n.clients.Limit, Version: n.version, HostPorts: &n.hostPorts, Isolate: n.isolatePod, Labels: n.topologyLabels(),
 		RuntimeHangs: n.replaceEngine, Standalone: n.record.Worker, Metrics: n.nodeAPI.metrics, History: &n.historyAPI,
 	}
 	if n.exchange != nil {

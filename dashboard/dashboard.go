@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
@@ -49,9 +50,42 @@ func Wrap(api http.Handler) http.Handler {
 	})
 }
 
+// Strangers reach the dashboard before the API's own bounds. These are for what their requests can hold.
+const (
+	maxHeader               = 32 << 10
+	readWithin, writeWithin = 10 * time.Second, 30 * time.Second
+)
+
+// measureHeader returns the size of r's URL and header, as RFC 9113, 6.5.2 counts it.
+func measureHeader(r *http.Request) int {
+	size := len(r.Method) + len(r.Host) + len(r.RequestURI)
+	for name, values := range r.Header {
+		for _, v := range values {
+			size += len(name) + len(v) + 32
+		}
+	}
+	return size
+}
+
+// setDeadlines sets those of a request's body and of its response; zero: none.
+func setDeadlines(w http.ResponseWriter, read, write time.Time) {
+	c := http.NewResponseController(w)
+	_, _ = c.SetReadDeadline(read), c.SetWriteDeadline(write) // all servers of net/http can
+}
+
+// passToAPI has the API answer r, for as long as that allows: it may be a watch.
+func (s *server) passToAPI(w http.ResponseWriter, r *http.Request) {
+	setDeadlines(w, time.Time{}, time.Time{})
+	s.api.ServeHTTP(w, r)
+}
+
 // ServeHTTP implements http.Handler.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	setDeadlines(w, time.Now().Add(readWithin), time.Now().Add(writeWithin))
 	switch path := r.URL.Path; {
+	case measureHeader(r) > maxHeader:
+		w.Header().Set("Connection", "close")
+		w.WriteHeader(http.StatusRequestHeaderFieldsTooLarge) // without a body, which the client could keep waiting
 	case strings.HasPrefix(path, ownAPIPath):
 		s.serveOwnAPI(w, r)
 	case strings.HasPrefix(path, linkPath) && s.local == nil:
@@ -90,7 +124,7 @@ func (s *server) serveOwnAPI(w http.ResponseWriter, r *http.Request) {
 	case strings.HasPrefix(r.URL.Path, clusterPath+"/"):
 		out := user.authenticateRequest(r, strings.TrimPrefix(r.URL.Path, clusterPath))
 		out.Header.Del("Cookie")
-		s.api.ServeHTTP(confineResponse(w, inert), out)
+		s.passToAPI(confineResponse(w, inert), out)
 	default:
 		writeStatus(w, http.StatusNotFound, "the dashboard has no such path")
 	}
@@ -98,7 +132,7 @@ func (s *server) serveOwnAPI(w http.ResponseWriter, r *http.Request) {
 
 // isCrossOrigin reports whether a browser says that a page of another origin has caused r: by
 // Fetch Metadata or, where there is none, as with WebSockets, by the header Origin. Another
-// port of the same host is another origin, and so is a page in a sandbox.
+// port or scheme of the same host is another origin, and so is a page in a sandbox.
 func isCrossOrigin(r *http.Request) bool {
 	if site := r.Header.Get("Sec-Fetch-Site"); site != "" {
 		return site != "same-origin" && site != "none"
@@ -108,11 +142,14 @@ func isCrossOrigin(r *http.Request) bool {
 		return false
 	}
 	u, err := url.Parse(origin)
-	return err != nil || u.Host != r.Host
+	return err != nil || u.Host != r.Host || r.TLS != nil && u.Scheme != "https"
 }
 
 // writeStatus answers with an error in the form of the API's.
 func writeStatus(w http.ResponseWriter, code int, message string) {
+	if code == http.StatusUnauthorized || code == http.StatusForbidden {
+		w.Header().Set("Connection", "close") // as the API does to strangers (CVE-2023-44487)
+	}
 	writeJSON(w, code, metav1.Status{
 		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Status"}, Status: metav1.StatusFailure, Code: int32(code), Message: message,
 	})

@@ -48,7 +48,7 @@ func (s *server) forwardToPort(w http.ResponseWriter, r *http.Request, at linked
 	out := l.credential.authenticateRequest(r, l.target+at.path)
 	out.Header.Del("Accept-Encoding") // pages are rewritten
 	rewriter := &prefixRewriter{ResponseWriter: w, from: l.target, to: at.prefix}
-	s.api.ServeHTTP(responsewriter.WrapForHTTP1Or2(rewriter), out)
+	s.passToAPI(responsewriter.WrapForHTTP1Or2(rewriter), out)
 	rewriter.writePending()
 }
 

@@ -45,6 +45,10 @@ func needsGuard(r *http.Request) bool {
 	return !isProxied && !strings.HasPrefix(r.Header.Get("Authorization"), "Bearer ")
 }
 
+// IsBrowserWithCertificate reports whether r comes straight from a browser, with a client certificate that any
+// page may have made it show. Servers without a [Guard] refuse that.
+func IsBrowserWithCertificate(r *http.Request) bool { return hasCertificate(r) && needsGuard(r) }
+
 func hasCertificate(r *http.Request) bool { return r.TLS != nil && len(r.TLS.PeerCertificates) > 0 }
 
 // confineResponse returns a writer whose response has the policy, and no header that has an effect
@@ -58,7 +62,8 @@ func confineHeader(h http.Header, policy string) {
 	for name := range h {
 		switch name {
 		case "Content-Type", "Content-Length", "Content-Encoding", "Content-Disposition", "Content-Language", "Content-Range",
-			"Accept-Ranges", "Date", "Etag", "Last-Modified", "Location", "Retry-After", "Vary", "Warning", "Audit-Id":
+			"Accept-Ranges", "Date", "Etag", "Last-Modified", "Location", "Retry-After", "Vary", "Warning", "Audit-Id",
+			"Connection": // the API's own, against strangers: a pod's does not pass its proxy
 		default:
 			delete(h, name)
 		}

@@ -16,13 +16,16 @@ import (
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/apiserver/pkg/authentication/serviceaccount"
 )
 
 const (
 	linkLife = time.Hour
-	// maxUserLinks bounds the links of one user, whose oldest gives way; maxLinks those of all.
-	maxUserLinks = 16
-	maxLinks     = 1024
+	// maxUserLinks bounds the links of one user, whose oldest gives way; maxNamespaceLinks those of a namespace's
+	// service accounts, of which a tenant makes any number; maxLinks those of all.
+	maxUserLinks      = 16
+	maxNamespaceLinks = 128
+	maxLinks          = 1024
 )
 
 // link leads to one port of a pod or Service with the rights of the user who made it. Its id
@@ -132,7 +135,7 @@ type linkTable struct {
 	links []*link    // the oldest first
 }
 
-// add keeps l for linkLife. It returns false if the table is full.
+// add keeps l for linkLife. It returns false if the table, or the share of its namespace, is full.
 func (t *linkTable) add(l *link) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -140,12 +143,23 @@ func (t *linkTable) add(l *link) bool {
 	if len(own) >= maxUserLinks {
 		t.removeLocked(func(o *link) bool { return o == own[0] })
 	}
-	if len(t.links) >= maxLinks {
+	if len(t.links) >= maxLinks || t.countNamespaceLocked(l.user) >= maxNamespaceLinks {
 		return false
 	}
 	l.expiry = time.AfterFunc(linkLife, func() { t.remove(func(o *link) bool { return o == l }) })
 	t.links = append(t.links, l)
 	return true
+}
+
+// countNamespaceLocked returns how many links the namespace of a service account has; 0 for other users.
+func (t *linkTable) countNamespaceLocked(user string) (count int) {
+	namespace, _, err := serviceaccount.SplitUsername(user)
+	for _, l := range t.links {
+		if err == nil && strings.HasPrefix(l.user, serviceaccount.MakeUsername(namespace, "")) {
+			count++
+		}
+	}
+	return count
 }
 
 // find returns the link with the id if client may use it, else nil.

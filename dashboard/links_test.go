@@ -69,3 +69,14 @@ func TestLinksAreBoundedAndNoUserPushesOutAnothers(t *testing.T) {
 	wantCode(t, "one too many", ann.send(t, "POST /ui/api/links", `{"namespace":"shop","resource":"pods","name":"web","port":80}`), http.StatusTooManyRequests)
 	wantCode(t, "another user's", ann.send(t, "GET "+anns, ""), http.StatusOK)
 }
+
+func TestTheAccountsOfOneNamespaceLeaveLinksToOthers(t *testing.T) {
+	b := newPeer().newBrowser("")
+	for i := range 128 {
+		b.signIn(t, fmt.Sprint("token-of-system:serviceaccount:shop:a", i))
+		b.makeLink(t)
+	}
+	wantCode(t, "one too many", b.send(t, "POST /ui/api/links", `{"namespace":"shop","resource":"pods","name":"web","port":80}`), http.StatusTooManyRequests)
+	b.signIn(t, "token-of-system:serviceaccount:shop2:a")
+	b.makeLink(t)
+}

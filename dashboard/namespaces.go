@@ -2,7 +2,7 @@ package dashboard
 
 import (
 	"cmp"
-	"context"
+	"iter"
 	"net/http"
 	"slices"
 
@@ -18,20 +18,16 @@ const OwnNamespacesPath = "/mesh/v1/own-namespaces"
 // OwnNamespaces returns a handler that tells users where they have rights, which
 // Kubernetes does not tell one who may not list namespaces: {"namespaces": [...]}, sorted, are
 // those with a RoleBinding for the caller. It belongs behind the API's authentication.
-func OwnNamespaces(listBindings func(context.Context) ([]rbacv1.RoleBinding, error)) http.Handler {
+// Each request walks bindings once.
+func OwnNamespaces(bindings iter.Seq[*rbacv1.RoleBinding]) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		caller, ok := request.UserFrom(r.Context())
 		if !ok {
 			writeStatus(w, http.StatusUnauthorized, "the request has no user")
 			return
 		}
-		bindings, err := listBindings(r.Context())
-		if err != nil {
-			writeStatus(w, http.StatusServiceUnavailable, "list role bindings: "+err.Error())
-			return
-		}
 		names := []string{}
-		for _, b := range bindings {
+		for b := range bindings {
 			if slices.ContainsFunc(b.Subjects, func(s rbacv1.Subject) bool { return isSubject(caller, s, b.Namespace) }) {
 				names = append(names, b.Namespace)
 			}

@@ -87,12 +87,12 @@ func newCookie(r *http.Request, key string) *http.Cookie {
 	return &http.Cookie{Name: cookieName, Value: key, Path: ownAPIPath, HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteStrictMode}
 }
 
-// keyLength is the least length of rand.Text.
-const keyLength = 26
+// The bounds of a key's length. The first is the least of rand.Text.
+const minKey, maxKey = 26, 64
 
 // readKey returns the key in r's cookie, "" if there is none.
 func readKey(r *http.Request) string {
-	if c, err := r.Cookie(cookieName); err == nil && len(c.Value) >= keyLength {
+	if c, err := r.Cookie(cookieName); err == nil && len(c.Value) >= minKey && len(c.Value) <= maxKey {
 		return c.Value
 	}
 	return ""

@@ -1,9 +1,9 @@
 package dashboard_test
 
 import (
-	"context"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -36,6 +36,7 @@ func TestSessionNeedsBothPartsAndTheOwnOrigin(t *testing.T) {
 		"Sec-Fetch-Site: same-site":  http.StatusForbidden,
 		"Sec-Fetch-Site: cross-site": http.StatusForbidden,
 		"Origin: https://peer:30443": http.StatusForbidden,
+		"Origin: http://peer:6443":   http.StatusForbidden,
 		"Origin: null":               http.StatusForbidden,
 	} {
 		wantCode(t, header, b.send(t, getPods, "", header), want)
@@ -74,7 +75,7 @@ func TestAPIConfinesBrowsersAndNoOtherClients(t *testing.T) {
 		t.Errorf("a pod's page has the policy %q", policy)
 	}
 	wantNoHostileHeader(t, got)
-	for _, header := range []string{"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site", "Origin: null"} {
+	for _, header := range []string{"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site", "Origin: null", "Origin: http://peer:6443"} {
 		wantCode(t, header, b.send(t, "POST /api/v1/pods", "", header), http.StatusForbidden)
 	}
 	for _, claim := range []string{"X-Forwarded-For: 127.0.0.1", "Authorization: Bearer junk"} {
@@ -100,9 +101,9 @@ func wantNoHostileHeader(t *testing.T, got response) {
 }
 
 func TestUsersLearnOnlyOfNamespacesThatBindThem(t *testing.T) {
-	var bindings []rbacv1.RoleBinding
+	var bindings []*rbacv1.RoleBinding
 	bind := func(namespace string, s rbacv1.Subject) {
-		bindings = append(bindings, rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: namespace}, Subjects: []rbacv1.Subject{s}})
+		bindings = append(bindings, &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: namespace}, Subjects: []rbacv1.Subject{s}})
 	}
 	bind("shop", rbacv1.Subject{Kind: "ServiceAccount", Name: "ci"})
 	bind("shop", rbacv1.Subject{Kind: "Group", Name: "dev"})
@@ -111,9 +112,42 @@ func TestUsersLearnOnlyOfNamespacesThatBindThem(t *testing.T) {
 	bind("vault", rbacv1.Subject{Kind: "User", Name: "dev"})
 	ctx := request.WithUser(t.Context(), &user.DefaultInfo{Name: "system:serviceaccount:shop:ci", Groups: []string{"dev"}})
 	w := httptest.NewRecorder()
-	dashboard.OwnNamespaces(func(context.Context) ([]rbacv1.RoleBinding, error) { return bindings, nil }).
+	dashboard.OwnNamespaces(slices.Values(bindings)).
 		ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, dashboard.OwnNamespacesPath, nil))
 	if got, want := w.Body.String(), `{"namespaces":["lab","shop"]}`+"\n"; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// deadlineRecorder keeps the deadlines that a handler has set last.
+type deadlineRecorder struct {
+	*httptest.ResponseRecorder
+
+	read, write time.Time
+}
+
+func (d *deadlineRecorder) SetReadDeadline(at time.Time) error  { d.read = at; return nil }
+func (d *deadlineRecorder) SetWriteDeadline(at time.Time) error { d.write = at; return nil }
+
+func TestStrangersHoldLittleAndNotForLong(t *testing.T) {
+	p := newPeer()
+	b := p.newBrowser("")
+	wantCode(t, "a large header", b.signIn(t, "x", "Cookie: a="+strings.Repeat("a", 32<<10)), http.StatusRequestHeaderFieldsTooLarge)
+	if got := b.send(t, getPods, ""); got.header.Get("Connection") != "close" {
+		t.Errorf("a refusal leaves the connection open: %+v", got)
+	}
+	var last *deadlineRecorder
+	b.roundTrip = func(r *http.Request) (*http.Response, error) {
+		last = &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}
+		p.ServeHTTP(last, r)
+		return last.Result(), nil
+	}
+	if b.signIn(t, "token-of-ann"); last.read.IsZero() || last.write.IsZero() {
+		t.Error("signing in has no deadline")
+	}
+	for _, line := range []string{getPods, "GET " + b.makeLink(t) + "a"} {
+		if b.send(t, line, ""); !last.read.IsZero() || !last.write.IsZero() {
+			t.Errorf("%s has a deadline, though it may last", line)
+		}
 	}
 }
