@@ -145,10 +145,12 @@ func (a *Announcer) Run(ctx context.Context) error {
 	}
 }
 
-// isNeeded reports whether there are addresses to answer for, or owners of former ones.
+// isNeeded reports whether there are addresses to answer for, or owners of former ones; or whether this
+// peer is on record as silent, which nobody else takes back.
 func (a *Announcer) isNeeded() bool {
 	view := a.cfg.Store.Local()
-	return len(a.pools.ListKeys()) > 0 || setting.FindVIP(view).IsValid() || len(readRecords(view)) > 0
+	return len(a.pools.ListKeys()) > 0 || setting.FindVIP(view).IsValid() || len(readRecords(view)) > 0 ||
+		view.Get(silentKeys+string(a.cfg.Kit.Peer)) != nil
 }
 
 // Times of the loop.
@@ -184,15 +186,20 @@ func (a *Announcer) answerForAddresses(ctx context.Context) error {
 	}
 	h := &herald{responder: neighbor.New(neighbor.Config{MayAnswer: a.mayAnswer, Own: a.cfg.Own, Log: a.log}), log: a.log, tell: a.tellUsers}
 	defer h.responder.Close()
-	defer a.giveBack(ctx)
 	relays := &relayWriter{log: a.log, wake: a.Wake}
-	defer relays.replace(ctx, nil)
+	defer func() {
+		a.giveBack(ctx)
+		relays.waitForSuccessors(ctx, nil)
+		relays.replace(ctx, nil)
+	}()
 	for a.isNeeded() {
 		members := a.cfg.View.Changed()
 		a.changeOwners(ctx)
 		held := a.listHeld()
+		relays.waitForSuccessors(ctx, held)
+		h.listenForHeld(ctx, held)
+		relays.replace(ctx, a.planRelays(held, h.responder)) // before packets come: this machine's pods would reset others' connections
 		wait := h.announceHeld(ctx, held, a.mayAnswer)
-		relays.replace(ctx, a.planRelays(held, h.responder))
 		if len(held) == 0 {
 			wait = repeatEvery
 		}

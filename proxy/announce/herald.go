@@ -34,14 +34,18 @@ const (
 	firstPause = 1100 * time.Millisecond
 )
 
-// announceHeld does what is due, and returns when to call it again.
-func (h *herald) announceHeld(ctx context.Context, held []netip.Addr, may func(netip.Addr) bool) time.Duration {
+// listenForHeld has the responder take questions for these addresses, and no others.
+func (h *herald) listenForHeld(ctx context.Context, held []netip.Addr) {
 	if !slices.Equal(held, h.listened) || len(held) > 0 && time.Since(h.looked) >= repeatEvery {
 		if err := h.responder.Listen(held); err != nil {
 			h.log.WarnContext(ctx, "cannot answer for all addresses", "err", err)
 		}
 		h.listened, h.looked = held, time.Now()
 	}
+}
+
+// announceHeld makes the announcements that are due, and returns when to call it again.
+func (h *herald) announceHeld(ctx context.Context, held []netip.Addr, may func(netip.Addr) bool) time.Duration {
 	told, wait := map[netip.Addr]announced{}, lookEvery
 	for _, a := range held {
 		was := h.told[a]

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/network/neighbor"
 	"skein.dev/skein/network/nft"
@@ -41,6 +43,17 @@ type relayWriter struct {
 	failed    bool        // the last write
 	lost      atomic.Bool // another program has removed them
 	stopWatch func()      // nil while there are none
+}
+
+// successorWithin is how long routers may still send here after an address was given back.
+const successorWithin = 250 * time.Millisecond
+
+// waitForSuccessors gives the next owners a moment, also when ctx has ended, if there are relays of addresses
+// that are no longer held.
+func (w *relayWriter) waitForSuccessors(ctx context.Context, held []netip.Addr) {
+	if slices.ContainsFunc(w.written, func(r lb.Relay) bool { return !slices.Contains(held, r.Addr) }) {
+		_ = sleep.For(context.WithoutCancel(ctx), successorWithin) // that does not end
+	}
 }
 
 // replace has the kernel have these relays and no others. What fails is tried again at the next

@@ -155,6 +155,21 @@ func TestASilentPeerIsBackOnlyOnceItCanRead(t *testing.T) {
 	})
 }
 
+func TestASilentPeerIsBackThoughNoAddressIsLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const key = silentKeys + "judge"
+		s := memstore.New()
+		if _, err := s.Propose(t.Context(), store.Txn{Ops: []store.Op{{Key: key, Value: []byte("silent")}}}); err != nil {
+			t.Fatal(err)
+		}
+		startJudge(t, announce.Config{Store: s, Contacts: func() (map[member.Name]member.Contact, bool) { return nil, false }})
+		time.Sleep(time.Minute)
+		if kv := s.Local().Get(key); kv != nil {
+			t.Errorf("its record is %q", kv.Value)
+		}
+	})
+}
+
 func TestTheAddressOfASilentPeerIsTakenThoughItsNodeIsReady(t *testing.T) {
 	s, all := newOwnedStore(t), newInformers()
 	a, err := announce.New(announce.Config{

@@ -32,7 +32,7 @@ func (s *Suspicions) Peers() []member.Peer {
 	all := s.view.Peers()
 	silent, _ := readSilent(s.store.Local())
 	for i, p := range all {
-		if p.State == member.Alive && slices.Contains(silent, p.Name) {
+		if p.State == member.Alive && !p.Worker && slices.Contains(silent, p.Name) { // the record of a worker is from a former life
 			all[i].State = member.Suspect
 		}
 	}

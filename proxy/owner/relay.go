@@ -64,7 +64,7 @@ func isLocal(svc *corev1.Service) bool {
 }
 
 // listMachines returns the machines that are to get a Service's new connections, and the others
-// whose pods still serve.
+// whose pods still serve. A silent one is of these until it is dead: it may have lost only its daemon.
 //
 // A full peer whose daemon is away gets none while others can: it may have been the owner and still
 // have the relay of then, and the two would send packets back and forth.
@@ -73,10 +73,11 @@ func (c Cluster) listMachines(svc *corev1.Service, pool addresspool.Pool) (ready
 	var away []*member.Peer
 	for _, n := range c.Nodes {
 		p := member.Find(c.Peers, n.Name)
-		if p == nil || p.State == member.Dead || p.State == member.Left || slices.Contains(c.Silent, p.Name) {
+		if p == nil || p.State == member.Dead || p.State == member.Left {
 			continue
 		}
-		switch takes := isInPool(n, pool) && component.HasReadyEndpoint(endpoints, n.Name); {
+		silent := !p.Worker && slices.Contains(c.Silent, p.Name) // the record of a worker is from a former life
+		switch takes := !silent && isInPool(n, pool) && component.HasReadyEndpoint(endpoints, n.Name); {
 		case takes && (p.Worker || slices.Contains(running, p.Name)):
 			ready = append(ready, p)
 		case takes:

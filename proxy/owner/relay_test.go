@@ -22,17 +22,18 @@ func TestTheOwnerRelaysToTheMachinesWithPods(t *testing.T) {
 		edit          func(*owner.Cluster)
 		want          string // ready and draining machines
 	}{
-		"to all that have a ready one":      {ready: "abc", want: "[201 202 203] []"},
-		"to workers, too":                   {ready: "c", edit: func(c *owner.Cluster) { c.Peers[2].Worker = true }, want: "[203] []"},
-		"not if it alone has them":          {ready: "a"},
-		"unless clients are to be kept":     {ready: "a", edit: func(c *owner.Cluster) { c.Services[0].Spec.SessionAffinity = corev1.ServiceAffinityClientIP }, want: "[201] []"},
-		"one whose pods end drains":         {ready: "a", ending: "b", want: "[201] [202]"},
-		"so does one that users leave out":  {ready: "ab", edit: func(c *owner.Cluster) { c.Nodes[1].Labels[corev1.LabelNodeExcludeBalancers] = "" }, want: "[201] [202]"},
-		"and one whose daemon is away":      {ready: "ab", edit: func(c *owner.Cluster) { c.Peers[1].State = member.Restarting }, want: "[201] [202]"},
-		"unless no other has pods":          {ready: "b", edit: func(c *owner.Cluster) { c.Peers[1].State = member.Restarting }, want: "[202] []"},
-		"nothing to a silent or dead one":   {ready: "abc", edit: func(c *owner.Cluster) { c.Silent, c.Peers[2].State = []member.Name{"b"}, member.Dead }},
-		"nothing to one in another network": {ready: "ab", edit: func(c *owner.Cluster) { c.Peers[1].Addresses[0] = netip.MustParseAddr("198.51.100.2") }},
-		"nothing with the policy Cluster":   {ready: "abc", edit: func(c *owner.Cluster) { c.Services[0].Spec.ExternalTrafficPolicy = "" }},
+		"to all that have a ready one":        {ready: "abc", want: "[201 202 203] []"},
+		"to workers, too":                     {ready: "c", edit: func(c *owner.Cluster) { c.Peers[2].Worker = true }, want: "[203] []"},
+		"not if it alone has them":            {ready: "a"},
+		"unless clients are to be kept":       {ready: "a", edit: func(c *owner.Cluster) { c.Services[0].Spec.SessionAffinity = corev1.ServiceAffinityClientIP }, want: "[201] []"},
+		"one whose pods end drains":           {ready: "a", ending: "b", want: "[201] [202]"},
+		"so does one that users leave out":    {ready: "ab", edit: func(c *owner.Cluster) { c.Nodes[1].Labels[corev1.LabelNodeExcludeBalancers] = "" }, want: "[201] [202]"},
+		"and one whose daemon is away":        {ready: "ab", edit: func(c *owner.Cluster) { c.Peers[1].State = member.Restarting }, want: "[201] [202]"},
+		"unless no other has pods":            {ready: "b", edit: func(c *owner.Cluster) { c.Peers[1].State = member.Restarting }, want: "[202] []"},
+		"a silent one drains, a dead one not": {ready: "abc", edit: func(c *owner.Cluster) { c.Silent, c.Peers[2].State = []member.Name{"b"}, member.Dead }, want: "[201] [202]"},
+		"a worker is never silent":            {ready: "c", edit: func(c *owner.Cluster) { c.Silent, c.Peers[2].Worker = []member.Name{"c"}, true }, want: "[203] []"},
+		"nothing to one in another network":   {ready: "ab", edit: func(c *owner.Cluster) { c.Peers[1].Addresses[0] = netip.MustParseAddr("198.51.100.2") }},
+		"nothing with the policy Cluster":     {ready: "abc", edit: func(c *owner.Cluster) { c.Services[0].Spec.ExternalTrafficPolicy = "" }},
 		"nothing for a Gateway's own Service": {ready: "abc", edit: func(c *owner.Cluster) {
 			c.Services[0].Labels = map[string]string{ingressclass.ManagedByLabel: ingressclass.Manager}
 		}},
