@@ -145,7 +145,7 @@ func (s *Store) findCopy(source member.Name) (c *headCopy, maxSize int) {
 }
 
 // Receive implements history.Sink. It drops the series of a worker that do not name it as their
-// node, and what exceeds the copy's share of memory.
+// node, its samples that are not of the last hours, and what exceeds the copy's share of memory.
 func (s *Store) Receive(source member.Name, answer []byte) (more bool, err error) {
 	isTrusted := s.cfg.IsFullPeer(source)
 	c, maxSize := s.findCopy(source)
@@ -157,7 +157,11 @@ func (s *Store) Receive(source member.Name, answer []byte) (more bool, err error
 		return false, d.err
 	}
 	if next.boot != c.cursor.boot {
-		c.byID = map[uint64]*Series{}
+		c.byID, c.isOnlyCopy = map[uint64]*Series{}, c.isOnlyCopy || c.cursor.boot != 0
+	}
+	earliest, latest := int64(0), int64(latestTime)
+	if !isTrusted { // else its blocks would be in the way of every query, and never expire
+		earliest, latest = time.Now().Add(-4*flushEvery).UnixMilli(), time.Now().Add(member.MaxClockSkew).UnixMilli()
 	}
 	c.commits++
 	var id uint64
@@ -177,7 +181,7 @@ func (s *Store) Receive(source member.Name, answer []byte) (more bool, err error
 		for range d.readCount() {
 			t += d.readInt()
 			v := math.Float64frombits(bits.ReverseBytes64(d.readUint()))
-			if series != nil && d.err == nil && t >= 0 && t <= latestTime && c.size < maxSize {
+			if series != nil && d.err == nil && t >= earliest && t <= latest && c.size < maxSize {
 				c.appendLocked(c.insertLocked(series), t, v)
 			}
 		}

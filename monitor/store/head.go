@@ -84,6 +84,8 @@ type head struct {
 	truncated uint64    // chunks up to this commit have left memory
 	failed    uint64    // chunks up to this commit have had one try
 	flushedAt time.Time // when a write was last tried
+	// isOnlyCopy says that the source has started anew since then, and may have lost what is here.
+	isOnlyCopy bool
 }
 
 func newHead() *head { return &head{byLabels: map[labels.Labels]*Series{}, flushedAt: time.Now()} }
@@ -139,7 +141,7 @@ func (h *head) appendLocked(s *Series, t int64, v float64) {
 func (h *head) closeChunks() (unwritten []blockSeries, upTo uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.flushedAt = time.Now()
+	h.flushedAt, h.isOnlyCopy = time.Now(), false
 	for _, s := range h.series {
 		s.appender = nil
 		if i := slices.IndexFunc(s.chunks, func(c headChunk) bool { return c.lastCommit > h.written }); i >= 0 {

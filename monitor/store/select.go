@@ -9,12 +9,14 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"net/http"
 	"time"
 
 	"github.com/prometheus/prometheus/model/labels"
 
 	"skein.dev/skein/api/history"
+	"skein.dev/skein/api/member"
 )
 
 // SelectPath is where the node API answers a list of selectors in JSON, from all that the machine
@@ -29,6 +31,21 @@ const (
 	// MaxAnswer bounds in bytes what one query reads.
 	MaxAnswer = 64 << 20
 	maxRecord = 32 << 10
+	// maxOfWorker bounds what the copies of one worker add to an answer: else it could fail all queries.
+	maxOfWorker = MaxAnswer / 8
+	// What a series and a chunk take, beside their bytes, of who reads an answer.
+	foundOverhead, sliceOverhead = 100, 48
+)
+
+// Asker is on whose behalf a question is put. Each has turns of its own on every machine.
+type Asker uint8
+
+// The askers.
+const (
+	User    Asker = iota // of the HTTP API
+	Tenant               // the rules and autoscalers of a namespace
+	Cluster              // those that see all namespaces
+	askers
 )
 
 // Selector asks for series and their samples.
@@ -36,6 +53,7 @@ type Selector struct {
 	Matchers         []*labels.Matcher
 	MinTime, MaxTime int64 // both included; the chunks that are found may have samples beyond
 	NoSamples        bool  // only the labels are wanted
+	Asker            Asker // the same in all selectors of a question
 }
 
 // Matches reports whether all matchers hold for ls.
@@ -68,9 +86,9 @@ type Found struct {
 
 // selectSeries calls yield with what sel asks for, a series once for each place that has a part
 // of it, until that returns false.
-func (s *Store) selectSeries(ctx context.Context, sel *Selector, yield func(Found) bool) {
-	for _, h := range s.listHeads() { // first: what leaves a head meanwhile is in a block by then
-		if !h.selectSeries(ctx, sel, yield) {
+func (s *Store) selectSeries(ctx context.Context, sel *Selector, yield func(source member.Name, f Found) bool) {
+	for source, h := range s.listHeads() { // first: what leaves a head meanwhile is in a block by then
+		if !h.selectSeries(ctx, sel, func(f Found) bool { return yield(source, f) }) {
 			return
 		}
 	}
@@ -81,7 +99,7 @@ func (s *Store) selectSeries(ctx context.Context, sel *Selector, yield func(Foun
 	var reader blockReader
 	goOn := true
 	for _, b := range dir.List(sel.MinTime, sel.MaxTime) {
-		err := reader.selectSeries(ctx, b, sel, func(f Found) bool { goOn = yield(f); return goOn })
+		err := reader.selectSeries(ctx, b, sel, func(f Found) bool { goOn = yield(b.Source, f); return goOn })
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && s.noteDamage(b.Path) {
 			s.cfg.Log.WarnContext(ctx, "a part of the recorded metrics cannot be read", "file", b.Path, "err", err)
 		}
@@ -100,36 +118,38 @@ func (s *Store) noteDamage(path string) bool {
 	return isNew
 }
 
-func decodeSelectors(r io.Reader) ([]Selector, error) {
-	var selectors []Selector
-	if err := json.NewDecoder(io.LimitReader(r, 4<<20)).Decode(&selectors); err != nil {
-		return nil, err
-	}
+func compileMatchers(selectors []Selector) error {
 	for _, sel := range selectors {
 		for i, m := range sel.Matchers {
 			if m == nil || m.Type < labels.MatchEqual || m.Type > labels.MatchNotRegexp {
-				return nil, errMalformed
+				return errMalformed
 			}
 			var err error
 			if sel.Matchers[i], err = labels.NewMatcher(m.Type, m.Name, m.Value); err != nil {
-				return nil, err
+				return err
 			}
 		}
 	}
-	return selectors, nil
+	return nil
 }
 
-// ServeSelect serves [SelectPath]. An answer that exceeds [MaxAnswer] is cut off.
+// ServeSelect serves [SelectPath]. An answer that exceeds [MaxAnswer] is cut off, and what exceeds
+// a worker's share of it is left out.
 func (s *Store) ServeSelect(w http.ResponseWriter, r *http.Request) {
-	selectors, err := decodeSelectors(r.Body)
-	if err != nil {
-		http.Error(w, "read selectors: "+err.Error(), http.StatusBadRequest)
+	var selectors []Selector
+	if err := json.NewDecoder(io.LimitReader(r.Body, 4<<20)).Decode(&selectors); err != nil || len(selectors) == 0 {
+		http.Error(w, "the question is no list of selectors", http.StatusBadRequest)
 		return
 	}
+	turns := s.answering[selectors[0].Asker%askers]
 	select {
-	case s.answering <- struct{}{}:
-		defer func() { <-s.answering }()
+	case turns <- struct{}{}:
+		defer func() { <-turns }()
 	case <-r.Context().Done():
+		return
+	}
+	if err := compileMatchers(selectors); err != nil {
+		http.Error(w, "read selectors: "+err.Error(), http.StatusBadRequest)
 		return
 	}
 	// Who does not read would keep the turn. The connection may serve other paths afterwards.
@@ -137,9 +157,22 @@ func (s *Store) ServeSelect(w http.ResponseWriter, r *http.Request) {
 	_ = control.SetWriteDeadline(time.Now().Add(30 * time.Second))
 	defer func() { _ = control.SetWriteDeadline(time.Time{}) }()
 	out := answerWriter{w: bufio.NewWriterSize(w, 16<<10)}
+	left := map[member.Name]int{}
+	write := func(source member.Name, f Found) bool {
+		if _, ok := left[source]; !ok {
+			left[source] = maxOfWorker
+			if source == s.cfg.Self || s.cfg.IsFullPeer != nil && s.cfg.IsFullPeer(source) {
+				left[source] = math.MaxInt
+			}
+		}
+		before := out.size + out.overhead
+		goOn := left[source] <= 0 || out.writeSeries(f)
+		left[source] -= out.size + out.overhead - before
+		return goOn
+	}
 	for i := range selectors {
 		out.numbers, out.noSamples = map[labels.Labels]int{}, selectors[i].NoSamples
-		if s.selectSeries(r.Context(), &selectors[i], out.writeSeries); r.Context().Err() != nil || !out.writeRecord(nil) {
+		if s.selectSeries(r.Context(), &selectors[i], write); r.Context().Err() != nil || !out.writeRecord(nil) {
 			break
 		}
 	}
@@ -149,6 +182,7 @@ func (s *Store) ServeSelect(w http.ResponseWriter, r *http.Request) {
 type answerWriter struct {
 	w         *bufio.Writer
 	size      int
+	overhead  int // that the reader has beside size
 	numbers   map[labels.Labels]int
 	noSamples bool
 	record    []byte
@@ -168,7 +202,9 @@ func (a *answerWriter) writeSeries(f Found) bool {
 		} else {
 			a.record = appendLabels(binary.AppendUvarint(a.record[:0], uint64(len(a.numbers))), f.Labels)
 			a.numbers[f.Labels] = len(a.numbers)
+			a.overhead += foundOverhead
 		}
+		a.overhead += sliceOverhead
 		if !a.writeRecord(append(a.record, chunk...)) {
 			return false
 		}
@@ -189,7 +225,6 @@ func (a *answerWriter) writeRecord(record []byte) bool {
 // may be anything; it does not look into chunks. Before it takes bytes of memory it calls reserve,
 // and returns its error.
 func ReadAnswer(answer io.Reader, selectors int, reserve func(bytes int) error) ([][]Found, error) {
-	const foundOverhead, sliceOverhead = 100, 48
 	r, buffer := bufio.NewReader(answer), make([]byte, maxRecord)
 	all := make([][]Found, selectors)
 	var d decoder

@@ -59,8 +59,8 @@ type Store struct {
 	cfg       Config
 	boot      uint64 // tells the cursors of this head from those of earlier ones
 	own       *head
-	answering chan struct{} // has an item for each selection under way
-	writing   sync.Mutex    // held while a head is written
+	answering [askers]chan struct{} // have an item for each selection under way
+	writing   sync.Mutex            // held while a head is written
 
 	mu      sync.Mutex // guards the fields below
 	dir     *history.Dir
@@ -72,8 +72,9 @@ type Store struct {
 func New(c Config) *Store {
 	c.Retention, c.Log = cmp.Or(c.Retention, DefaultRetention), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	return &Store{
-		cfg: c, boot: rand.Uint64() | 1, own: newHead(), answering: make(chan struct{}, 4),
-		copies: map[member.Name]*headCopy{}, damaged: map[string]bool{},
+		cfg: c, boot: rand.Uint64() | 1, own: newHead(),
+		answering: [askers]chan struct{}{User: make(chan struct{}, 4), Tenant: make(chan struct{}, 4), Cluster: make(chan struct{}, 2)},
+		copies:    map[member.Name]*headCopy{}, damaged: map[string]bool{},
 	}
 }
 
@@ -164,7 +165,7 @@ func (h *head) isDue(isIdle bool) bool {
 		}
 	}
 	age := time.Since(h.flushedAt)
-	isPressed := h.size > maxHeadSize/2 || ended > manyEnded
+	isPressed := h.isOnlyCopy || h.size > maxHeadSize/2 || ended > manyEnded
 	return h.commits > h.written && (age >= flushEvery || (isIdle || isPressed) && age >= flushAtMostEvery)
 }
 

@@ -167,7 +167,7 @@ func TestACopyHasAllThroughWritesAndRestartsOfItsSource(t *testing.T) {
 					want[`{__name__="rare"}`] = append(want[`{__name__="rare"}`], v)
 				}
 				time.Sleep(20 * time.Second)
-				if size := fetch(t, holder, source, "b"); i == 5 && size > 50 {
+				if size := fetch(t, holder, source, "b"); life == 0 && i == 5 && size > 50 {
 					t.Errorf("one sample takes %d bytes", size)
 				}
 			}
@@ -203,6 +203,66 @@ func TestTheCopyOfAWorkerIsOnlyAboutIt(t *testing.T) {
 	if diff := cmp.Diff(map[string][]float64{`{__name__="x", node="worker"}`: {1}}, read(t, holder, "")); diff != "" {
 		t.Error(diff)
 	}
+}
+
+func TestTheCopyOfAWorkerHasNoFarTimesAndAShareOfAnAnswer(t *testing.T) {
+	holder, source := newStore(t.TempDir(), "a"), newStore(t.TempDir(), "worker")
+	series := addSeries(t, source, nil, "x", "node", "worker")
+	for i, at := range []int64{1, time.Now().UnixMilli(), 1 << 49} {
+		source.Commit(at, []store.Sample{{Series: series, Value: float64(i)}})
+	}
+	for i := range 2500 {
+		commitNow(source, addSeries(t, source, nil, "y", "node", "worker", "l", fmt.Sprint(i, strings.Repeat("l", 4000))), 1)
+	}
+	fetch(t, holder, source, "worker")
+	if diff := cmp.Diff(map[string][]float64{`{__name__="x", node="worker"}`: {1}}, read(t, holder, "x")); diff != "" {
+		t.Error(diff)
+	}
+	question, _ := json.Marshal([]store.Selector{{MaxTime: math.MaxInt64}})
+	if size := post(holder.ServeSelect, question).Len(); size > store.MaxAnswer/8 {
+		t.Errorf("the answer has %d bytes", size)
+	}
+}
+
+func TestTheCopyOfAMachineThatHasStartedAnewIsWrittenSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		holder, source := newStore(dir, "a"), newStore(t.TempDir(), "b")
+		run(t, holder)
+		commitNow(source, addSeries(t, source, nil, "x"), 1)
+		fetch(t, holder, source, "b")
+		source = newStore(t.TempDir(), "b")
+		for range 20 {
+			time.Sleep(20 * time.Second)
+			fetch(t, holder, source, "b")
+		}
+		if blocks, _ := listBlocks(dir); len(blocks) != 1 {
+			t.Errorf("blocks: %v, want one", blocks)
+		}
+	})
+}
+
+// stuckWriter takes nothing until its test ends.
+type stuckWriter struct {
+	http.ResponseWriter
+	done <-chan struct{}
+}
+
+func (w stuckWriter) Write([]byte) (int, error) { <-w.done; return 0, fs.ErrClosed }
+
+func TestUsersAndTenantsCannotTakeTheTurnsOfTheCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore(t.TempDir(), "a")
+		for i := range 10 {
+			question, _ := json.Marshal([]store.Selector{{Asker: []store.Asker{store.User, store.Tenant}[i%2]}})
+			go s.ServeSelect(stuckWriter{httptest.NewRecorder(), t.Context().Done()}, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(question)))
+		}
+		synctest.Wait()
+		question, _ := json.Marshal([]store.Selector{{Asker: store.Cluster}})
+		if post(s.ServeSelect, question).Len() == 0 {
+			t.Error("no answer")
+		}
+	})
 }
 
 func TestAMachineThatFloodsItsCopyIsCutOff(t *testing.T) {
