@@ -96,7 +96,7 @@ func (p *peer) makeMonitor(ctx context.Context) error {
 		return nil
 	}
 	c := monitor.Config{
-		Mesh: p.history, Operator: operator.Access{Definitions: []cache.SharedIndexInformer{p.api.Definitions()}},
+		Mesh: p.history, CheckClock: p.store.CheckClock, Operator: operator.Access{Definitions: []cache.SharedIndexInformer{p.api.Definitions()}},
 		Parts: monitor.Parts{API: p.api.Gatherer(), APIPort: p.Port, Ingress: p.ingressMetrics},
 	}
 	if p.sched != nil {

@@ -47,15 +47,31 @@ type Sample struct {
 	Value  float64
 }
 
-// Query evaluates PromQL as of now over the series of a namespace; empty: over all. A scalar is one
-// sample without labels. Machines that do not answer are no error.
+// The bounds of an autoscaler's query. All autoscalers share a few workers, and its result is copied several times.
+const (
+	maxScalerWait   = 3 * time.Second
+	maxScalerSeries = 10_000
+	maxScalerBytes  = 2 << 20
+)
+
+// Query evaluates PromQL for an autoscaler, as of now, over the series of a namespace; empty: over all.
+// A scalar is one sample without labels. A partial answer is an error: its sums are too small.
 func (a *API) Query(ctx context.Context, namespace, expr string) ([]Sample, error) {
+	ctx, cancel := context.WithTimeout(ctx, maxScalerWait)
+	defer cancel()
 	found, err := a.own.Instant(ctx, namespace, expr, time.Now())
+	if err != nil {
+		return nil, err
+	}
 	var samples []Sample
+	var size uint64
 	for _, s := range found {
+		if size += s.Metric.ByteSize(); size > maxScalerBytes || len(found) > maxScalerSeries {
+			return nil, fmt.Errorf("the result has more than %d series or %d MiB of labels: sum them up", maxScalerSeries, maxScalerBytes>>20)
+		}
 		samples = append(samples, Sample{s.Metric.Map(), s.F})
 	}
-	return samples, err
+	return samples, nil
 }
 
 // gatherJSON puts a question to all machines, calls take with one answer at a time, and returns

@@ -41,7 +41,7 @@ func (p *Parts) listSources() []scrape.Source {
 	if p.Ingress != nil { // apart, so that no other series crowd them out; and more often: autoscalers go by them
 		registry := prometheus.NewRegistry()
 		registry.MustRegister(p.Ingress)
-		all = append(all, scrape.Source{Job: "ingress", Read: scrape.ReadGatherer(registry, isOfBackends, nil), Interval: 15 * time.Second, MaxSeries: 10_000})
+		all = append(all, scrape.Source{Job: "ingress", Read: scrape.ReadGatherer(registry, isForAutoscalers, nil), Interval: 15 * time.Second, MaxSeries: 10_000})
 	}
 	if h := p.Kubelet.Handler; h != nil {
 		for path, keep := range map[string]func(string) bool{"/metrics": isKeptOfPart, "/metrics/probes": isKeptOfPart, "/metrics/cadvisor": isKeptOfContainers} {
@@ -64,11 +64,14 @@ func (p *Parts) listSources() []scrape.Source {
 	return all
 }
 
-func isOfBackends(name string) bool { return strings.HasPrefix(name, "skein_ingress_backend_") }
+// isForAutoscalers picks the ingress's metrics that the built-in ones of apiserver/custommetrics read.
+func isForAutoscalers(name string) bool {
+	return strings.HasPrefix(name, "skein_ingress_backend_") || name == "nginx_ingress_controller_requests"
+}
 
 // isKeptOfAPI picks of the API server's metrics, which have thousands of series, by the name of a whole family.
 func isKeptOfAPI(name string) bool {
-	return scrape.HasPrefix(name, "skein_", "nginx_ingress_", "process_") && !isOfBackends(name) || slices.Contains([]string{
+	return scrape.HasPrefix(name, "skein_", "nginx_ingress_", "process_") && !isForAutoscalers(name) || slices.Contains([]string{
 		"apiserver_request_total", "apiserver_request_sli_duration_seconds", "apiserver_request_terminations_total", "apiserver_current_inflight_requests",
 		"apiserver_resource_objects", "apiserver_storage_size_bytes", "apiserver_admission_webhook_rejection_count", "aggregator_unavailable_apiservice",
 		"apiserver_flowcontrol_rejected_requests_total", "workqueue_adds_total", "workqueue_depth", "kubernetes_build_info", "rest_client_requests_total",

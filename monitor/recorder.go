@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"net/http"
 	"runtime/debug"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -32,6 +33,8 @@ type Config struct {
 	Parts    Parts
 	// Mesh is nil on a worker, which keeps no copies and evaluates no rules.
 	Mesh *history.Mesh
+	// CheckClock fails while the machine's clock is wrong; nil: it never is.
+	CheckClock func() error
 	// Dir gets the blocks. DataDir is that of the daemon, whose file system is measured.
 	Dir, DataDir string
 	Retention    time.Duration // 0: two days
@@ -44,6 +47,9 @@ type Recorder struct {
 	store   *store.Store
 	scraper *scrape.Scraper
 	rules   *rules.Evaluator // nil on a worker
+
+	checkClock func() error
+	isRunning  atomic.Bool
 }
 
 // NewRecorder requests the informers of pods, Services and Nodes.
@@ -55,7 +61,7 @@ func NewRecorder(c Config) (*Recorder, error) {
 			return p != nil && !p.Worker
 		}
 	}
-	r := &Recorder{mesh: c.Mesh, store: store.New(sc)}
+	r := &Recorder{mesh: c.Mesh, store: store.New(sc), checkClock: c.CheckClock}
 	if c.Mesh != nil {
 		r.rules = rules.New(rules.Config{Kit: c.Kit, Operator: c.Operator, Engine: query.NewEngine(c.Mesh), Store: r.store, IsChosen: r.evaluatesRules})
 	}
@@ -66,15 +72,45 @@ func NewRecorder(c Config) (*Recorder, error) {
 	return r, err
 }
 
-// evaluatesRules reports whether this is the first full peer by name that records and answers. Not a
+// fitPath is where the node API of a full peer answers 200 if that can evaluate rules.
+const fitPath = history.Path + "metrics/fit"
+
+// isFit reports whether this peer can evaluate rules. With a wrong clock it would find no samples of others.
+func (r *Recorder) isFit() bool {
+	return r.isRunning.Load() && (r.checkClock == nil || r.checkClock() == nil)
+}
+
+// evaluatesRules reports whether this is the first full peer by name that says it is fit to. Not a
 // role of the store: alerts are wanted most when there is no quorum. While peers disagree, two evaluate.
-func (r *Recorder) evaluatesRules() bool {
+func (r *Recorder) evaluatesRules(ctx context.Context) bool {
 	for _, p := range r.mesh.View.Peers() {
-		if !p.Worker && r.mesh.HasNode(p.Name) && (p.State == member.Alive || p.State == member.Suspect) {
-			return p.Name == r.mesh.Self
+		if p.Worker || !r.mesh.HasNode(p.Name) || p.State != member.Alive && p.State != member.Suspect {
+			continue
+		}
+		if p.Name == r.mesh.Self {
+			return r.isFit()
+		}
+		if r.askIfFit(ctx, p.Name) {
+			return false
 		}
 	}
 	return false
+}
+
+func (r *Recorder) askIfFit(ctx context.Context, peer member.Name) bool {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	answer, err := r.mesh.Ask(ctx, peer, fitPath, nil)
+	if err == nil {
+		_ = answer.Close() // it is empty
+	}
+	return err == nil
+}
+
+func (r *Recorder) serveFit(w http.ResponseWriter, _ *http.Request) {
+	if !r.isFit() {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
 }
 
 // Mount adds to the node API the paths at which full peers ask.
@@ -84,11 +120,14 @@ func (r *Recorder) Mount(nodeAPI *http.ServeMux) {
 	nodeAPI.HandleFunc(scrape.StatusPath, r.scraper.ServeStatus)
 	if r.rules != nil {
 		nodeAPI.HandleFunc(rules.StatusPath, r.rules.ServeStatus)
+		nodeAPI.HandleFunc(fitPath, r.serveFit)
 	}
 }
 
 // Run records until ctx ends, and then writes what is in memory.
 func (r *Recorder) Run(ctx context.Context) error {
+	r.isRunning.Store(true)
+	defer r.isRunning.Store(false)
 	group, ctx := errgroup.WithContext(ctx)
 	start := func(run func(context.Context) error) {
 		group.Go(func() (err error) {

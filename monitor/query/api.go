@@ -13,6 +13,8 @@ import (
 	"github.com/prometheus/prometheus/promql"
 	"github.com/prometheus/prometheus/promql/parser"
 	"github.com/prometheus/prometheus/util/annotations"
+
+	"skein.dev/skein/monitor/store"
 )
 
 // Paths returns where the API is served; one that ends in a slash stands for all below it.
@@ -90,7 +92,7 @@ func (c *APIConfig) serveCall(w http.ResponseWriter, r *http.Request, endpoint E
 		writeError(w, http.StatusBadRequest, "bad_data", err)
 		return
 	}
-	err := c.Engine.runBounded(r.Context(), namespace, func(ctx context.Context) error {
+	err := c.Engine.runBounded(r.Context(), namespace, store.User, func(ctx context.Context) error {
 		if r.Form.Has("timeout") {
 			timeout, err := parseDuration(r.Form.Get("timeout"))
 			if err != nil {

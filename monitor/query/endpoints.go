@@ -13,6 +13,8 @@ import (
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/promql"
 	"github.com/prometheus/prometheus/util/annotations"
+
+	"skein.dev/skein/monitor/store"
 )
 
 const (
@@ -53,7 +55,7 @@ func (e *Engine) answerRange(ctx context.Context, r Request) (Reply, error) {
 
 func (e *Engine) answerQuery(ctx context.Context, r Request, when span) (Reply, error) {
 	expr := r.Form.Get("query")
-	result, err := e.evaluate(ctx, r.Namespace, expr, when)
+	result, _, err := e.evaluate(ctx, e.newView(r.Namespace, store.User), expr, when)
 	if err != nil {
 		return Reply{}, err
 	}
@@ -110,6 +112,9 @@ func (e *Engine) listSeries(ctx context.Context, r Request, also ...*labels.Matc
 	if len(texts) > maxSelectors || len(strings.Join(texts, "")) > maxLength {
 		return nil, nil, refuseParameter("match[]", errors.New("there are too many, or they are too long"))
 	}
+	if err := checkMatchers(texts...); err != nil {
+		return nil, nil, refuseParameter("match[]", err)
+	}
 	selectors, err := newParser().ParseMetricSelectors(texts)
 	if err != nil {
 		return nil, nil, refuseParameter("match[]", err)
@@ -120,7 +125,7 @@ func (e *Engine) listSeries(ctx context.Context, r Request, also ...*labels.Matc
 	for i := range selectors {
 		selectors[i] = append(selectors[i], also...)
 	}
-	q := querier{View: View{e.mesh, r.Namespace}, minTime: start.UnixMilli(), maxTime: end.UnixMilli()}
+	q := querier{View: e.newView(r.Namespace, store.User), minTime: start.UnixMilli(), maxTime: end.UnixMilli()}
 	return q.listSeries(ctx, selectors...)
 }
 

@@ -8,25 +8,27 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"runtime/metrics"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
+	"github.com/prometheus/procfs"
 	"github.com/prometheus/prometheus/promql"
 	"github.com/prometheus/prometheus/promql/parser"
 	"golang.org/x/sync/semaphore"
 
 	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/monitor/store"
 )
 
 // The bounds of one query.
 const (
-	maxDuration   = 30 * time.Second
-	maxSamples    = 2_000_000 // in memory at once
-	maxLength     = 16 << 10
-	maxHeapGrowth = 512 << 20
-	maxRunning    = 4 // queries of one engine at once; others wait
+	maxDuration = 30 * time.Second
+	maxSamples  = 2_000_000 // in memory at once
+	maxLength   = 16 << 10
+	maxRunning  = 4 // queries of one engine at once; others wait
 )
 
 // defaultStep is that of a subquery that names none.
@@ -34,23 +36,42 @@ const defaultStep = time.Minute
 
 // Engine evaluates queries. It is safe for concurrent use.
 type Engine struct {
-	mesh    *history.Mesh
-	promql  *promql.Engine
-	running *semaphore.Weighted
+	mesh          *history.Mesh
+	promql        *promql.Engine
+	stalls        stalls
+	maxHeapGrowth uint64
+	// The daemon's own queries about all namespaces take their turns of clusterWide, so that no tenant holds them up.
+	running, clusterWide *semaphore.Weighted
 	// byNamespace are turns that namespaces need first, by the hash of their name: one takes half at most.
 	byNamespace [16]*semaphore.Weighted
 }
 
 // NewEngine returns an engine that has turns of its own: its queries wait for no other's.
 func NewEngine(mesh *history.Mesh) *Engine {
-	e := &Engine{mesh: withStalls(mesh), running: semaphore.NewWeighted(maxRunning), promql: promql.NewEngine(promql.EngineOpts{
+	e := &Engine{mesh: mesh, running: semaphore.NewWeighted(maxRunning), promql: promql.NewEngine(promql.EngineOpts{
 		MaxSamples: maxSamples, Timeout: maxDuration, EnableAtModifier: true, EnableNegativeOffset: true, Parser: newParser(),
 		NoStepSubqueryIntervalFn: func(int64) int64 { return defaultStep.Milliseconds() },
 	})}
+	e.stalls.until, e.maxHeapGrowth, e.clusterWide = map[stall]time.Time{}, chooseHeapGrowth(), semaphore.NewWeighted(maxRunning/2)
 	for i := range e.byNamespace {
 		e.byNamespace[i] = semaphore.NewWeighted(maxRunning / 2)
 	}
 	return e
+}
+
+// chooseHeapGrowth returns how many bytes a query may take: an eighth of the machine's memory, within bounds.
+func chooseHeapGrowth() uint64 {
+	const least, most = 128 << 20, 512 << 20
+	if proc, err := procfs.NewDefaultFS(); err == nil {
+		if m, err := proc.Meminfo(); err == nil && m.MemTotalBytes != nil {
+			return min(max(*m.MemTotalBytes/8, least), most)
+		}
+	}
+	return most
+}
+
+func (e *Engine) newView(namespace string, asker store.Asker) View {
+	return View{Mesh: e.mesh, Namespace: namespace, asker: asker, stalls: &e.stalls}
 }
 
 func newParser() parser.Parser { return parser.NewParser(parser.Options{}) }
@@ -64,11 +85,23 @@ type span struct {
 	step       time.Duration
 }
 
-// Instant evaluates expr at one time over the series of a namespace; empty: over all. A scalar
-// is returned as a sample without labels. Machines that do not answer are no error.
+var (
+	// ErrPartial comes with a result that lacks the series of machines which may well be recording.
+	ErrPartial = errors.New("too many machines have not answered")
+	// ErrMemory says that a query was ended for the memory that it took, or others at the same time.
+	ErrMemory = errors.New("the query takes too much memory")
+)
+
+// Instant evaluates expr for the daemon at one time, over the series of a namespace; empty: over all. A
+// scalar is returned as a sample without labels. Machines that are dead, or for which a copy
+// answers, are no error; if more are missing, what was found comes with [ErrPartial].
 func (e *Engine) Instant(ctx context.Context, namespace, expr string, at time.Time) (found promql.Vector, err error) {
-	err = e.runBounded(ctx, namespace, func(ctx context.Context) error {
-		result, err := e.evaluate(ctx, namespace, expr, span{start: at, end: at})
+	asker := store.Tenant
+	if namespace == "" {
+		asker = store.Cluster
+	}
+	err = e.runBounded(ctx, namespace, asker, func(ctx context.Context) error {
+		result, partial, err := e.evaluate(ctx, e.newView(namespace, asker), expr, span{start: at, end: at})
 		if err != nil {
 			return err
 		}
@@ -80,38 +113,50 @@ func (e *Engine) Instant(ctx context.Context, namespace, expr string, at time.Ti
 		default:
 			return fmt.Errorf("the query gives a %s, not a vector or a scalar", v.Type())
 		}
+		if partial {
+			return ErrPartial
+		}
 		return nil
 	})
 	return found, err
 }
 
 // evaluate runs a query. It does not close it, so the result is the caller's, and no pool keeps its memory.
-func (e *Engine) evaluate(ctx context.Context, namespace, expr string, when span) (*promql.Result, error) {
-	if err := Check(expr, when.end.Sub(when.start)); err != nil {
-		return nil, badRequest{err}
+func (e *Engine) evaluate(ctx context.Context, view View, expr string, when span) (result *promql.Result, partial bool, err error) {
+	parsed, err := parseChecked(expr, when)
+	if err != nil {
+		return nil, false, badRequest{err}
+	}
+	view.inspect = func(found [][]store.Found, failures []history.Failure) error {
+		partial = partial || len(failures) > 0 && isPartial(view.listMachines(), failures, e.mesh.Copies > 1)
+		if view.asker == store.Cluster { // else one long label of any pod could fail it
+			return nil
+		}
+		return checkGrowth(parsed, found, e.maxHeapGrowth)
 	}
 	var q promql.Query
-	var err error
-	if view := (View{e.mesh, namespace}); when.step == 0 {
+	if when.step == 0 {
 		q, err = e.promql.NewInstantQuery(ctx, view, nil, expr, when.start)
 	} else {
 		q, err = e.promql.NewRangeQuery(ctx, view, nil, expr, when.start, when.end, when.step)
 	}
 	if err != nil {
-		return nil, badRequest{err}
+		return nil, false, badRequest{err}
 	}
-	result := q.Exec(ctx)
-	return result, result.Err
+	result = q.Exec(ctx)
+	return result, partial, result.Err
 }
 
 // runBounded calls work when it has a turn, and ends its context when it takes too long or too much.
-func (e *Engine) runBounded(ctx context.Context, namespace string, work func(context.Context) error) (err error) {
+func (e *Engine) runBounded(ctx context.Context, namespace string, asker store.Asker, work func(context.Context) error) (err error) {
 	defer recoverPanic(&err)
 	ctx, cancel := context.WithTimeout(ctx, maxDuration)
 	defer cancel()
 	turns := []*semaphore.Weighted{e.running}
 	if namespace != "" {
 		turns = []*semaphore.Weighted{e.byNamespace[xxhash.Sum64String(namespace)%uint64(len(e.byNamespace))], e.running}
+	} else if asker == store.Cluster {
+		turns = []*semaphore.Weighted{e.clusterWide}
 	}
 	for _, turn := range turns {
 		if err := turn.Acquire(ctx, 1); err != nil {
@@ -121,24 +166,30 @@ func (e *Engine) runBounded(ctx context.Context, namespace string, work func(con
 	}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	go watchHeap(ctx, abort)
-	if err = work(ctx); err != nil && errors.Is(context.Cause(ctx), errHeap) {
-		return errHeap
+	go watchHeap(ctx, e.maxHeapGrowth, abort)
+	if err = work(ctx); err != nil && errors.Is(context.Cause(ctx), ErrMemory) {
+		return ErrMemory
 	}
 	return err
 }
 
-var errHeap = errors.New("the query takes too much memory")
-
 // watchHeap aborts a query under which the live heap grows too much. The engine counts samples, but
 // not labels, of which count_values makes any number.
-func watchHeap(ctx context.Context, abort context.CancelCauseFunc) {
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(live)
-	limit := live[0].Value.Uint64() + maxHeapGrowth
+func watchHeap(ctx context.Context, maxGrowth uint64, abort context.CancelCauseFunc) {
+	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"}}
+	read := func() (live, withGarbage uint64) {
+		metrics.Read(heap)
+		return heap[0].Value.Uint64(), heap[1].Value.Uint64()
+	}
+	liveBefore, allBefore := read()
 	for sleep.For(ctx, 50*time.Millisecond) == nil {
-		if metrics.Read(live); live[0].Value.Uint64() > limit {
-			abort(errHeap)
+		live, all := read()
+		if all > allBefore+maxGrowth { // only a collection tells what lives, and the next may be far
+			runtime.GC()
+			live, allBefore = read()
+		}
+		if live > liveBefore+maxGrowth {
+			abort(ErrMemory)
 		}
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/util/annotations"
@@ -17,12 +16,6 @@ import (
 	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/monitor/store"
-)
-
-// For how long a machine is waited for: about the last hours, and about more.
-const (
-	shortWait, longWait = 5 * time.Second, 20 * time.Second
-	shortSpan           = 3 * time.Hour
 )
 
 var errTooLarge = fmt.Errorf("the query reads more than %d MiB: select fewer series, or a shorter time", store.MaxAnswer>>20)
@@ -95,27 +88,18 @@ func isCredible(f store.Found, worker member.Name, sel *store.Selector) bool {
 
 // gatherSeries asks all machines, and returns for each selector its series, sorted, and a warning
 // for each machine whose answer is missing.
-func gatherSeries(ctx context.Context, mesh *history.Mesh, selectors []store.Selector) ([][]store.Found, annotations.Annotations, error) {
+func (v *View) gatherSeries(ctx context.Context, selectors []store.Selector) ([][]store.Found, annotations.Annotations, error) {
 	question, err := json.Marshal(selectors)
 	if err != nil {
 		return nil, nil, fmt.Errorf("encode selectors: %w", err)
 	}
-	wait := shortWait
-	if slices.ContainsFunc(selectors, func(s store.Selector) bool { return s.MaxTime-s.MinTime > shortSpan.Milliseconds() }) {
-		wait = longWait
-	}
-	waiting, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
 	g := gathering{answers: map[member.Name]*answer{}}
-	failures := mesh.Gather(waiting, store.SelectPath, question, func(from member.Peer, r io.Reader) error { return g.readAnswer(from, r, selectors) })
+	failures := v.askMachines(ctx, v.chooseWait(ctx, selectors), question, func(from member.Peer, r io.Reader) error { return g.readAnswer(from, r, selectors) })
 	if g.tooLarge {
 		return nil, nil, errTooLarge
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, nil, err
-	}
-	if s, ok := mesh.Transport.(*stalls); ok && wait == shortWait {
-		s.noteLate(failures, mesh.View.Peers())
 	}
 	for name, a := range g.answers {
 		if a.isDropped {
@@ -135,7 +119,10 @@ func gatherSeries(ctx context.Context, mesh *history.Mesh, selectors []store.Sel
 		}
 		merged[i] = mergeSeries(merged[i])
 	}
-	return merged, warnings, nil
+	if v.inspect != nil {
+		err = v.inspect(merged, failures)
+	}
+	return merged, warnings, err
 }
 
 func describeFailure(f history.Failure) string {

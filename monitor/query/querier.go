@@ -18,6 +18,11 @@ import (
 type View struct {
 	Mesh      *history.Mesh
 	Namespace string // that their label must name; empty: all series
+
+	asker  store.Asker
+	stalls *stalls
+	// inspect, if there is one, sees what was found before the engine does, and may fail the query.
+	inspect func([][]store.Found, []history.Failure) error
 }
 
 // Querier implements storage.Queryable. A querier is for one goroutine.
@@ -38,7 +43,7 @@ const labelsOnly = "series"
 
 // Select implements storage.Querier. Series are always sorted.
 func (q *querier) Select(ctx context.Context, _ bool, hints *storage.SelectHints, matchers ...*labels.Matcher) storage.SeriesSet {
-	sel := store.Selector{Matchers: slices.Clone(matchers), MinTime: q.minTime, MaxTime: q.maxTime}
+	sel := store.Selector{Matchers: slices.Clone(matchers), MinTime: q.minTime, MaxTime: q.maxTime, Asker: q.asker}
 	if hints != nil {
 		sel.MinTime, sel.MaxTime, sel.NoSamples = hints.Start, hints.End, hints.Func == labelsOnly
 	}
@@ -56,7 +61,7 @@ func (q *querier) fetchPending(ctx context.Context) {
 	for _, set := range q.pending {
 		selectors = append(selectors, set.selector)
 	}
-	found, warnings, err := gatherSeries(ctx, q.Mesh, selectors)
+	found, warnings, err := q.gatherSeries(ctx, selectors)
 	for i, set := range q.pending {
 		if set.fetch, set.warnings, set.err = nil, warnings, err; err == nil {
 			set.rest = found[i]

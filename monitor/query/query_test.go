@@ -146,7 +146,8 @@ func TestBadCallsAreRefusedWithTheirReason(t *testing.T) {
 			"/api/v1/query_range?query=1&start=0&end=1&step=0.00001":                            "400 bad_data",
 			"/api/v1/query_range?query=1&start=2&end=1&step=1":                                  "400 bad_data",
 			`/api/v1/query?query=label_replace(hits, "a", "b", "node", ("a{999}b{999}c{999}"))`: "400 bad_data",
-			"/api/v1/series?": "400 bad_data",
+			"/api/v1/series?":                                                                    "400 bad_data",
+			`/api/v1/series?match[]={a=~"\\pL{990}"}`:                                            "400 bad_data",
 			"/api/v1/query?query=hits + on() hits&time=1060":                                     "422 execution",
 			"/api/v1/query?query=max_over_time(vector(1)[2d:1ms])":                               "400 bad_data",
 			"/api/v1/query_range?query=max_over_time(hits[1s:1ms])&start=0&end=1000000&step=100": "400 bad_data",
@@ -209,14 +210,15 @@ func TestAWorkerThatSendsRubbishOrFloodsFailsNoQuery(t *testing.T) {
 	})
 }
 
-// hanging never answers for the machine w.
+// hanging never answers for one machine.
 type hanging struct {
 	next  http.RoundTripper
+	host  string
 	asked atomic.Int32
 }
 
 func (h *hanging) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.URL.Host != "w" {
+	if r.URL.Host != h.host {
 		return h.next.RoundTrip(r)
 	}
 	h.asked.Add(1)
@@ -227,7 +229,7 @@ func (h *hanging) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestAWorkerThatHangsIsWaitedForOnceInAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMesh(t)
-		access, transport := m.Mesh("a", m.view), &hanging{next: m}
+		access, transport := m.Mesh("a", m.view), &hanging{next: m, host: "w"}
 		access.Transport = transport
 		engine := query.NewEngine(access)
 		for i, want := range []int32{1, 1, 1, 2} {
@@ -238,4 +240,57 @@ func TestAWorkerThatHangsIsWaitedForOnceInAWhile(t *testing.T) {
 			time.Sleep(11 * time.Second)
 		}
 	})
+}
+
+func TestQueriesThatCouldNotBeStoppedAreRefusedAndUsualOnesAreNot(t *testing.T) {
+	var pods []string
+	for i := range 600 {
+		pods = append(pods, fmt.Sprintf("web-%x", i*i*7919))
+	}
+	for expr, want := range map[string]string{
+		`x{pod=~"(` + strings.Join(pods, "|") + `)", a!~"(?i)[a-z]+-\\pL*"}`:                                                           "",
+		`label_replace(label_replace(x, "a", "$1-$2", "b", "(.*):(.*)"), "c", "$1", "a", "(.*)") * on (a) group_left (b, c) absent(y)`: "",
+		`count_values("v", max_over_time(rate(x[5m])[2d:15s]))`:                                                                        "",
+
+		`{a=~"\\pL{990}"}`: "too large",
+		"{a!~ # comment\n`(?:" + strings.Repeat("ab", 1500) + "){1000}`}":                   "too large",
+		"{" + strings.Repeat(`a=~".{999}",`, 100) + "}":                                     "too large",
+		`{a=~"(?i)[B-\\x{1E942}]"}`:                                                         "beyond ASCII",
+		strings.Repeat("label_join(", 200) + "x" + strings.Repeat(`,"b","","a")`, 200):      "labels too long",
+		`last_over_time(count_values("v", vector(time()))[2000s:1s])`:                       "count_values",
+		`max_over_time(quantile_over_time(0.5, sin(vector(time()))[99000s:1s])[99000s:1s])`: "so many steps",
+	} {
+		if err := query.Check(expr); (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%.80s: got %v, want %q", expr, err, want)
+		}
+	}
+}
+
+func TestLongLabelsOfManySeriesAreNotMultiplied(t *testing.T) {
+	m := newMesh(t)
+	m.record(t, "a", "x", strings.Repeat("l", 4000), "shop")
+	for i := range 1500 {
+		m.record(t, "a", "x", fmt.Sprint(i), "shop")
+	}
+	got := m.call(t, http.MethodGet, shop+`/api/v1/query?time=1060&query=count(label_join(x, "b", ""`+strings.Repeat(`, "node"`, 100)+"))")
+	if !strings.Contains(got.Error, query.ErrMemory.Error()) {
+		t.Errorf("got %s %s", got.Data, got.Error)
+	}
+}
+
+func TestAFullPeerThatHangsIsWaitedForOnceAndMissedOnlyWithoutACopy(t *testing.T) {
+	for copies, want := range map[int]error{1: query.ErrPartial, 2: nil} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMesh(t)
+			access, transport := m.Mesh("a", m.view), &hanging{next: m, host: "b"}
+			access.Transport, access.Copies = transport, copies
+			engine := query.NewEngine(access)
+			for i, namespace := range []string{"shop", "shop", "", ""} { // no namespace decides for another
+				_, err := engine.Instant(t.Context(), namespace, "hits", time.Unix(1060, 0))
+				if !errors.Is(err, want) || int(transport.asked.Load()) != 1+i/2 {
+					t.Errorf("%d copies, query %d: %v after %d questions", copies, i, err, transport.asked.Load())
+				}
+			}
+		})
+	}
 }

@@ -1,54 +1,43 @@
 package query
 
 import (
-	"context"
-	"errors"
 	"maps"
-	"net/http"
 	"sync"
 	"time"
 
-	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/member"
 )
 
-// skipFor is for how long a worker that has let a query wait is not asked.
+// skipFor is for how long a machine that has let a query wait is not asked.
 const skipFor = 30 * time.Second
 
-// stalls keeps a worker that never answers, but is alive to the mesh, from slowing each query. It
-// implements http.RoundTripper.
+// stalls keeps a machine that does not answer, but is alive to the mesh, from slowing each query.
+// Each namespace finds that out for itself: its own queries may be why. A nil one notes nothing.
 type stalls struct {
-	next http.RoundTripper
-
 	mu    sync.Mutex // guards the field below
-	until map[member.Name]time.Time
+	until map[stall]time.Time
 }
 
-func withStalls(mesh *history.Mesh) *history.Mesh {
-	own := *mesh
-	own.Transport = &stalls{next: mesh.Transport, until: map[member.Name]time.Time{}}
-	return &own
+type stall struct {
+	namespace string
+	machine   member.Name
 }
 
-// RoundTrip implements http.RoundTripper.
-func (s *stalls) RoundTrip(r *http.Request) (*http.Response, error) {
-	s.mu.Lock()
-	until := s.until[member.Name(r.URL.Host)]
-	s.mu.Unlock()
-	if time.Now().Before(until) {
-		_ = r.Body.Close() // it is in memory
-		return nil, errors.New("it has just let another query wait")
+func (s *stalls) isSkipped(namespace string, machine member.Name) bool {
+	if s == nil {
+		return false
 	}
-	return s.next.RoundTrip(r)
-}
-
-func (s *stalls) noteLate(failures []history.Failure, peers []member.Peer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.until, func(_ member.Name, until time.Time) bool { return time.Now().After(until) })
-	for _, f := range failures {
-		if p := member.Find(peers, string(f.Machine)); p != nil && p.Worker && errors.Is(f.Err, context.DeadlineExceeded) {
-			s.until[f.Machine] = time.Now().Add(skipFor)
-		}
+	return time.Now().Before(s.until[stall{namespace, machine}])
+}
+
+func (s *stalls) noteLate(namespace string, machine member.Name) {
+	if s == nil {
+		return
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.until, func(_ stall, until time.Time) bool { return time.Now().After(until) })
+	s.until[stall{namespace, machine}] = time.Now().Add(skipFor)
 }

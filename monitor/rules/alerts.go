@@ -35,7 +35,8 @@ func (a *alert) describeState() string {
 type alerts map[labels.Labels]*alert
 
 // step moves the alerts on by one evaluation, as Prometheus does: holding are those that it has found.
-func (all alerts) step(r *rule, holding []*alert, now time.Time) {
+// One that is partial ends none.
+func (all alerts) step(r *rule, holding []*alert, now time.Time, isPartial bool) {
 	for _, a := range holding {
 		if before := all[a.labels]; before != nil && before.resolvedAt.IsZero() {
 			a.activeAt, a.firedAt = before.activeAt, before.firedAt
@@ -47,7 +48,7 @@ func (all alerts) step(r *rule, holding []*alert, now time.Time) {
 	}
 	for ls, a := range all {
 		switch {
-		case a.seenAt.Equal(now):
+		case isPartial || a.seenAt.Equal(now):
 		case a.firedAt.IsZero() || !a.resolvedAt.IsZero() && now.Sub(a.resolvedAt) > keepResolved:
 			delete(all, ls)
 		case a.resolvedAt.IsZero() && now.Sub(a.seenAt) >= time.Duration(r.KeepFiringFor):

@@ -16,6 +16,7 @@ import (
 
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/monitor/operator"
+	"skein.dev/skein/monitor/query"
 	"skein.dev/skein/monitor/store"
 )
 
@@ -23,6 +24,8 @@ const (
 	nameLabel = "__name__"
 	// maxAlerts bounds those of one rule, and maxAlertsOfTenant those of a namespace that is not cluster-wide.
 	maxAlerts, maxAlertsOfTenant = 1000, 2000
+	// parkFor is for how long a tenant's rule rests after it has taken too much memory.
+	parkFor = 10 * time.Minute
 )
 
 // runner evaluates the rules of one namespace, one after the other.
@@ -42,9 +45,10 @@ type runner struct {
 
 // ruleState is what one evaluation of a rule leaves for the next.
 type ruleState struct {
-	series     map[labels.Labels]*store.Series // that it has written
-	alerts     alerts
-	deliveries map[string]*delivery // by receiver
+	series      map[labels.Labels]*store.Series // that it has written
+	alerts      alerts
+	deliveries  map[string]*delivery // by receiver
+	parkedUntil time.Time
 }
 
 // confinedTo returns the only namespace whose series the rules see and write; empty: all.
@@ -119,15 +123,32 @@ func (r *runner) evaluateGroup(ctx context.Context, o *object, g *group) GroupSt
 	return status
 }
 
+// ask is for what a partial answer is good enough for.
 func (r *runner) ask(ctx context.Context, expr string, at time.Time) (promql.Vector, error) {
-	return r.cfg.Engine.Instant(ctx, r.confinedTo(), expr, at)
+	found, err := r.cfg.Engine.Instant(ctx, r.confinedTo(), expr, at)
+	if errors.Is(err, query.ErrPartial) {
+		return found, nil
+	}
+	return found, err
 }
 
-// evaluateRule evaluates a rule and writes its series. After a query that fails all stays as it was.
+// evaluateRule evaluates a rule and writes its series. After a query that fails all stays as it was;
+// after a partial answer too, but that new alerts begin.
 func (r *runner) evaluateRule(ctx context.Context, rule *rule, state *ruleState, limit int, at time.Time) error {
-	found, err := r.ask(ctx, rule.Expr.String(), at)
-	if err != nil {
-		return err
+	if time.Now().Before(state.parkedUntil) {
+		return query.ErrMemory
+	}
+	found, flaw := r.cfg.Engine.Instant(ctx, r.confinedTo(), rule.Expr.String(), at)
+	if errors.Is(flaw, query.ErrMemory) && r.confinedTo() != "" {
+		state.parkedUntil = time.Now().Add(parkFor)
+	}
+	isPartial := errors.Is(flaw, query.ErrPartial)
+	if flaw != nil && (!isPartial || rule.Record != "") {
+		return flaw
+	}
+	all := len(found)
+	if found = slices.DeleteFunc(found, func(s promql.Sample) bool { return s.Metric.ByteSize() > 2*store.MaxLabelBytes }); len(found) < all {
+		flaw = errors.New("series whose labels are too long are left out")
 	}
 	if limit > 0 && len(found) > limit {
 		return fmt.Errorf("%d series exceed the group's limit", len(found))
@@ -140,9 +161,9 @@ func (r *runner) evaluateRule(ctx context.Context, rule *rule, state *ruleState,
 		if len(values) < min(len(found), r.quota.Limit) {
 			return errors.New("several series have the same labels after those of the rule are set")
 		}
-		return r.writeSeries(state, values, at)
+		return cmp.Or(r.writeSeries(state, values, at), flaw)
 	}
-	if err := r.stepAlerts(ctx, rule, state, found, at); err != nil {
+	if err := r.stepAlerts(ctx, rule, state, found, at, isPartial); err != nil {
 		return err
 	}
 	for ls, a := range state.alerts {
@@ -151,7 +172,7 @@ func (r *runner) evaluateRule(ctx context.Context, rule *rule, state *ruleState,
 			values[labels.NewBuilder(ls).Set(nameLabel, "ALERTS_FOR_STATE").Labels()] = float64(a.activeAt.Unix())
 		}
 	}
-	return r.writeSeries(state, values, at)
+	return cmp.Or(r.writeSeries(state, values, at), flaw)
 }
 
 // relabel returns the labels of a result without its name, and with those of the rule.
@@ -166,7 +187,7 @@ func (r *runner) relabel(of labels.Labels, with map[string]string) *labels.Build
 	return b.Del(nameLabel)
 }
 
-func (r *runner) stepAlerts(ctx context.Context, rule *rule, state *ruleState, found promql.Vector, at time.Time) error {
+func (r *runner) stepAlerts(ctx context.Context, rule *rule, state *ruleState, found promql.Vector, at time.Time, isPartial bool) error {
 	all := len(found)
 	for _, other := range r.states {
 		all += len(other.alerts)
@@ -192,7 +213,7 @@ func (r *runner) stepAlerts(ctx context.Context, rule *rule, state *ruleState, f
 		ls := r.relabel(s.Metric, expandAll(ctx, rule.Labels, s, r.ask)).Set("alertname", rule.Alert).Labels()
 		holding = append(holding, &alert{labels: ls, annotations: expandAll(ctx, rule.Annotations, s, r.ask), value: s.F, activeAt: cmp.Or(activeAt[ls], at)})
 	}
-	state.alerts.step(rule, holding, at)
+	state.alerts.step(rule, holding, at, isPartial)
 	return nil
 }
 

@@ -7,7 +7,6 @@ package rules
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"sync"
 	"time"
@@ -34,7 +33,7 @@ type Config struct {
 	Engine   *query.Engine
 	Store    *store.Store // gets what rules record
 	// IsChosen reports whether this is the peer that evaluates. It is asked every ten seconds while there are rules.
-	IsChosen func() bool
+	IsChosen func(context.Context) bool
 }
 
 // Evaluator evaluates all rules while its peer is chosen.
@@ -67,7 +66,7 @@ func (e *Evaluator) Run(ctx context.Context) error {
 		if len(objects) > 0 {
 			lookAgain = time.After(minInterval)
 		}
-		if len(objects) > 0 && !e.cfg.IsChosen() || ctx.Err() != nil {
+		if len(objects) > 0 && !e.cfg.IsChosen(ctx) || ctx.Err() != nil {
 			objects = nil
 		}
 		byNamespace, remarks := admitObjects(objects)
@@ -93,7 +92,7 @@ func admitObjects(objects []*object) (byNamespace map[string][]*object, remarks 
 			counts[namespace] += max(1, len(g.Rules))
 		}
 		if counts[namespace] > maxRulesOfTenant && !operator.IsClusterWide(namespace) {
-			texts = []string{fmt.Sprintf("it is not used: outside kube-system and monitoring a namespace may have %d rules", maxRulesOfTenant)}
+			texts = []string{"it is not used: " + errTooManyRules.Error()}
 		} else {
 			byNamespace[namespace] = append(byNamespace[namespace], o)
 		}

@@ -25,6 +25,7 @@ import (
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/history/historytest"
+	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/member/membertest"
 	"skein.dev/skein/monitor/query"
 	"skein.dev/skein/monitor/store"
@@ -102,8 +103,9 @@ func TestRulesThatCannotBeUsedAreNamed(t *testing.T) {
 		`{alert: A, expr: 1, annotations: {s: '{{ $labels.pod }} {{ $value | humanize }} {{ printf "%.2f" $value }}'}}`: "",
 		`{alert: A, expr: 1, annotations: {s: '{{ range 99999999999 }}{{ end }}'}}`:                                     "can only show",
 		`{alert: A, expr: 1, annotations: {s: '{{ printf "%999999f" $value }}'}}`:                                       "can only show",
-		`{alert: A, expr: "sum("}`: "parse error",
-		`{expr: x}`:                "either record or alert",
+		`{alert: A, expr: "sum("}`:                            "parse error",
+		`{expr: x, record: ` + strings.Repeat("r", 300) + `}`: "a name is longer",
+		`{expr: x}`: "either record or alert",
 		strings.Repeat(`{record: r, expr: x},`, maxRulesOfTenant+1): "may have 100 rules",
 	} {
 		_, remarks := admitObjects([]*object{readRules(t, "shop", rule)})
@@ -195,4 +197,27 @@ func TestMailIsSentOnlyWithTLSUnlessThatIsWaived(t *testing.T) {
 	if mail := <-mails; !strings.Contains(mail, "FIRING:1") || !strings.Contains(mail, "pod: web") || strings.Contains(mail, "\nBcc") {
 		t.Error(mail)
 	}
+}
+
+func TestNothingIsKeptOfAnObjectWithTooManyRules(t *testing.T) {
+	if o := readRules(t, "shop", strings.Repeat(`{record: r, expr: x},`, maxRulesOfTenant+1)); len(o.groups) > 0 {
+		t.Errorf("%d rules are kept", len(o.groups[0].Rules))
+	}
+}
+
+func TestAPeerThatIsCutOffRecordsNothingAndEndsNoAlert(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, network, view := newConfig(t, ""), &historytest.Network{}, membertest.New("a", "b", "c")
+		view.SetState("b", member.Dead)
+		view.SetState("c", member.Dead)
+		network.Serve("a", http.HandlerFunc(c.Store.ServeSelect))
+		whole := c.Engine
+		c.Engine = query.NewEngine(network.Mesh("a", view))
+		evaluateFor(t, c, readRules(t, "shop", `{record: r, expr: sum(x)}, {alert: A, expr: x > 0}`), 2*time.Minute, func(at time.Duration) float64 {
+			return (time.Minute - at).Seconds()
+		})
+		c.Engine = whole
+		wantSeries(t, c, "r", "")
+		wantSeries(t, c, "count(ALERTS)", "{} 1")
+	})
 }

@@ -3,6 +3,7 @@ package rules
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,12 +24,15 @@ import (
 
 	"skein.dev/skein/monitor/operator"
 	"skein.dev/skein/monitor/query"
+	"skein.dev/skein/monitor/store"
 )
 
 const (
 	defaultInterval, minInterval = 30 * time.Second, 10 * time.Second
 	// Outside the cluster-wide namespaces a rule has so many labels and annotations, of so many bytes each.
 	maxTexts, maxText = 16, 2 << 10
+	// maxName bounds those of groups, rules, labels and annotations.
+	maxName = 256
 )
 
 // object is a PrometheusRule, ready for use.
@@ -70,7 +74,10 @@ func readObject(u *unstructured.Unstructured) *object {
 	o := &object{ref: operator.ReferTo(u)}
 	var spec struct{ Groups []group }
 	text, err := json.Marshal(u.Object["spec"])
-	if err = cmp.Or(err, json.Unmarshal(text, &spec)); err != nil {
+	if err = cmp.Or(err, json.Unmarshal(text, &spec)); err == nil {
+		err = checkGroups(o.ref.Namespace, spec.Groups)
+	}
+	if err != nil {
 		o.remarks = append(o.remarks, "it is not used: "+err.Error())
 		return o
 	}
@@ -86,25 +93,57 @@ func readObject(u *unstructured.Unstructured) *object {
 			r.Labels = map[string]string{}
 			maps.Copy(r.Labels, g.Labels)
 			maps.Copy(r.Labels, own)
-			r.key = fmt.Sprintf("%q", []any{o.ref.Name, g.Name, r.Record, r.Alert, r.Expr.String(), r.Labels})
+			if err := r.check(o.ref.Namespace); err != nil {
+				o.remarks = append(o.remarks, fmt.Sprintf("the rule %.100s is not used: %.500v", r.Record+r.Alert, err))
+				continue
+			}
+			r.key = fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", []any{o.ref.Name, g.Name, r.Record, r.Alert, r.Expr.String(), r.Labels})))
 			seen[r.key]++
 			r.key += fmt.Sprint(seen[r.key])
-			if err := r.check(o.ref.Namespace); err != nil {
-				o.remarks = append(o.remarks, fmt.Sprintf("the rule %.100s is not used: %v", r.Record+r.Alert, err))
-			} else {
-				g.Rules = append(g.Rules, r)
-			}
+			g.Rules = append(g.Rules, r)
 		}
 		o.groups = append(o.groups, g)
 	}
 	return o
 }
 
+var errTooManyRules = fmt.Errorf("outside kube-system and monitoring a namespace may have %d rules", maxRulesOfTenant)
+
+// checkGroups refuses an object that is too large to be looked at rule by rule, which every full peer does.
+func checkGroups(namespace string, groups []group) error {
+	rules := 0
+	for _, g := range groups {
+		if len(g.Name) > maxName || len(g.Labels) > 4*maxTexts {
+			return errors.New("a group has too long a name, or too many labels")
+		}
+		rules += max(1, len(g.Rules))
+	}
+	if rules > maxRulesOfTenant && !operator.IsClusterWide(namespace) {
+		return errTooManyRules
+	}
+	return nil
+}
+
+// checkSizes bounds what is copied for each series of a result.
+func (r *rule) checkSizes() error {
+	size, longest := 0, len(r.Record)+len(r.Alert)
+	for name, value := range r.Labels {
+		size, longest = size+len(name)+len(value), max(longest, len(name))
+	}
+	for name := range r.Annotations {
+		longest = max(longest, len(name))
+	}
+	if longest > maxName || size > store.MaxLabelBytes {
+		return fmt.Errorf("a name is longer than %d bytes, or its labels than %d", maxName, store.MaxLabelBytes)
+	}
+	return nil
+}
+
 func (r *rule) check(namespace string) error {
 	if (r.Record == "") == (r.Alert == "") {
 		return errors.New("it needs either record or alert")
 	}
-	if err := query.Check(r.Expr.String(), 0); err != nil {
+	if err := cmp.Or(r.checkSizes(), query.Check(r.Expr.String())); err != nil {
 		return err
 	}
 	texts := slices.AppendSeq(slices.Collect(maps.Values(r.Labels)), maps.Values(r.Annotations))

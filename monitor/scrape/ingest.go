@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/prometheus/common/model"
@@ -75,7 +76,12 @@ func (in *ingester) parseLines(text []byte) error {
 	default:
 		p = textparse.NewOpenMetricsParser(slices.Concat(text, []byte("\n# EOF")), nil)
 	}
-	for {
+	for last := time.Now(); ; {
+		now := time.Now()
+		if err := in.share.chargeTime(now.Sub(last), now); err != nil {
+			return err
+		}
+		last = now
 		entry, err := p.Next()
 		if errors.Is(err, io.EOF) {
 			return nil
@@ -196,6 +202,8 @@ func (l *loop) noteMetadata(name []byte, kind model.MetricType, help []byte) {
 	m, isKnown := l.metadata[string(name)]
 	switch {
 	case !isKnown && (len(l.metadata) >= maxMetadata || len(name) > maxHelp || l.keep != nil && !l.keep(string(name))):
+		return
+	case !isKnown && (kind == "" && len(help) == 0 || !l.share.chargeMetadata(1)):
 		return
 	case kind != "" && kind != m.Type:
 		m.Type = kind

@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"skein.dev/skein/monitor/operator"
+	"skein.dev/skein/monitor/query"
 )
 
 // The bounds of an endpoint's times.
@@ -27,6 +28,7 @@ const (
 	maxTimeout  = 30 * time.Second
 	// maxPerPod bounds the targets of a pod, and so the endpoints of a monitor that can matter.
 	maxPerPod, maxEndpoints = 8, 32
+	maxMonitorsOfTenant     = 100
 )
 
 // monitorSpec has the fields of a ServiceMonitor's and a PodMonitor's spec that are carried out.
@@ -64,14 +66,24 @@ type endpoint struct {
 // monitor is a ServiceMonitor or a PodMonitor, ready for use.
 type monitor struct {
 	monitorSpec
-	ref      corev1.ObjectReference
-	version  string // changes with the spec
-	selector klabels.Selector
-	remarks  []string // what is not carried out
-	err      error    // why nothing is
+	ref        corev1.ObjectReference
+	version    string // changes with the spec
+	selector   klabels.Selector
+	remarks    []string // what is not carried out
+	err        error    // why nothing is
+	weight     int      // of its relabelings
+	isCompiled bool
 }
 
-// readMonitor returns what an object asks for.
+// limitWeight returns how much the relabelings of all monitors in a namespace may weigh.
+func limitWeight(namespace string) int {
+	if operator.IsClusterWide(namespace) {
+		return 8 * query.MaxRegexesWeight
+	}
+	return query.MaxRegexesWeight
+}
+
+// readMonitor returns what an object asks for. It compiles nothing: there may be any number of objects.
 func readMonitor(u *unstructured.Unstructured) *monitor {
 	m := &monitor{ref: operator.ReferTo(u), version: fmt.Sprint(u.GetUID(), u.GetGeneration())}
 	spec, _ := u.Object["spec"].(map[string]any)
@@ -90,10 +102,10 @@ func readMonitor(u *unstructured.Unstructured) *monitor {
 	}
 	for i := range m.Endpoints {
 		e := &m.Endpoints[i]
-		var ofTargets, ofSeries error
-		e.ofTargets, ofTargets = compileRelabelings(e.Relabelings)
-		e.ofSeries, ofSeries = compileRelabelings(e.MetricRelabelings)
-		m.err = errors.Join(m.err, ofTargets, ofSeries)
+		weight, err := weighRelabelings(slices.Concat(e.Relabelings, e.MetricRelabelings), limitWeight(m.ref.Namespace)-m.weight)
+		if m.weight, m.err = m.weight+weight, cmp.Or(m.err, err); m.err != nil {
+			return m
+		}
 		if e.HonorLabels {
 			m.remarks = append(m.remarks, "honorLabels does not hold for namespace, pod and node: they become exported_namespace and so on")
 		}
@@ -102,6 +114,23 @@ func readMonitor(u *unstructured.Unstructured) *monitor {
 		}
 	}
 	return m
+}
+
+// setCompiled compiles the relabelings of a monitor that is used, and frees those of one that is not.
+func (m *monitor) setCompiled(isUsed bool) {
+	if m.isCompiled == isUsed {
+		return
+	}
+	m.isCompiled = isUsed
+	for i := range m.Endpoints {
+		e := &m.Endpoints[i]
+		if e.ofTargets, e.ofSeries = nil, nil; isUsed {
+			var ofTargets, ofSeries error
+			e.ofTargets, ofTargets = compileRelabelings(e.Relabelings)
+			e.ofSeries, ofSeries = compileRelabelings(e.MetricRelabelings)
+			m.err = errors.Join(m.err, ofTargets, ofSeries)
+		}
+	}
 }
 
 // listIgnoredFields returns the fields of a spec and of its endpoints that ask for what is not done.
@@ -130,8 +159,17 @@ func listIgnoredFields(spec map[string]any) []string {
 	return slices.Sorted(maps.Keys(ignored))
 }
 
-// selects reports whether the monitor is about an object. The namespace may be one that it has no right to.
+// overreaches reports whether the monitor asks for namespaces that it has no right to.
+func (m *monitor) overreaches() bool {
+	isForeign := func(namespace string) bool { return namespace != m.ref.Namespace }
+	return !operator.IsClusterWide(m.ref.Namespace) && (m.NamespaceSelector.Any || slices.ContainsFunc(m.NamespaceSelector.MatchNames, isForeign))
+}
+
+// selects reports whether the monitor is about an object, and may be.
 func (m *monitor) selects(o metav1.Object) bool {
+	if o.GetNamespace() != m.ref.Namespace && !operator.IsClusterWide(m.ref.Namespace) {
+		return false
+	}
 	names := m.NamespaceSelector.MatchNames
 	inNamespace := m.NamespaceSelector.Any || slices.Contains(names, o.GetNamespace()) || len(names) == 0 && o.GetNamespace() == m.ref.Namespace
 	return inNamespace && m.selector.Matches(klabels.Set(o.GetLabels()))

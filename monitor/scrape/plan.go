@@ -26,6 +26,9 @@ const (
 	annotationPrefix = "prometheus.io/"
 	metaPrefix       = "__meta_kubernetes_"
 	maxMetaBytes     = 64 << 10
+	// maxEffort bounds the planning of one pod, which is a product of what its namespace's owner writes. An
+	// endpoint counts 1 and the ports of its Service, a target effortOfTarget, also if it is dropped.
+	maxEffort, effortOfTarget = 5000, 40
 )
 
 // podTarget is a port of a pod that is to be scraped.
@@ -37,26 +40,27 @@ type podTarget struct {
 // plan says which pods are scraped, and what their owners and those of monitors must be told.
 type plan struct {
 	targets map[string]podTarget // a target that differs in anything has another key
-	remarks []operator.Remark
-	perPod  int // targets of the pod that is being planned
+	remarks map[operator.Remark]bool
+
+	perNamespace   map[string]int // targets
+	perPod, effort int            // targets of the pod that is being planned, and what it has cost
 }
 
 // planTargets decides what is scraped of a node's pods. services returns those of a namespace.
 func planTargets(pods []*corev1.Pod, monitors []*monitor, services func(namespace string) []*corev1.Service) plan {
-	p := plan{targets: map[string]podTarget{}}
-	monitors = slices.DeleteFunc(slices.Clone(monitors), func(m *monitor) bool {
-		if m.err != nil {
-			p.remark(m.ref, "it is not used: "+m.err.Error())
-		}
-		return m.err != nil
-	})
-	for _, pod := range pods {
+	p := plan{targets: map[string]podTarget{}, remarks: map[operator.Remark]bool{}, perNamespace: map[string]int{}}
+	monitors = p.admitMonitors(monitors)
+	byName := func(a, b *corev1.Pod) int { return cmp.Compare(a.Name, b.Name) } // the same ones are left out each time
+	for _, pod := range slices.SortedFunc(slices.Values(pods), byName) {
 		if pod.Status.Phase != corev1.PodRunning || pod.Status.PodIP == "" {
 			continue
 		}
-		p.perPod = 0
+		p.perPod, p.effort = 0, 0
 		p.addAnnotated(pod)
 		for _, m := range monitors {
+			if p.effort > maxEffort {
+				break
+			}
 			if m.ref.Kind == "PodMonitor" {
 				if m.selects(pod) {
 					p.addMonitored(pod, m, nil)
@@ -69,12 +73,44 @@ func planTargets(pods []*corev1.Pod, monitors []*monitor, services func(namespac
 				}
 			}
 		}
+		if p.effort > maxEffort {
+			p.remark(referToPod(pod), "too many endpoints and ports lead to it: the rest is not scraped")
+		}
 	}
 	return p
 }
 
+// admitMonitors returns, compiled, the monitors that are sound and for which their namespace has room.
+func (p *plan) admitMonitors(all []*monitor) (admitted []*monitor) {
+	counts, weights := map[string]int{}, map[string]int{}
+	for _, m := range all {
+		namespace := m.ref.Namespace
+		hasRoom := weights[namespace]+m.weight <= limitWeight(namespace) && (counts[namespace] < maxMonitorsOfTenant || operator.IsClusterWide(namespace))
+		m.setCompiled(hasRoom && m.err == nil)
+		switch {
+		case m.err != nil:
+			m.setCompiled(false)
+			p.remark(m.ref, "it is not used: "+m.err.Error())
+		case !hasRoom:
+			p.remark(m.ref, "it is not used: its namespace has too many monitors, or too large regular expressions in them")
+		default:
+			counts[namespace], weights[namespace], admitted = counts[namespace]+1, weights[namespace]+m.weight, append(admitted, m)
+			if m.overreaches() { // whatever is there: an event must not tell of it
+				p.remark(m.ref, "only monitors in kube-system and monitoring may select pods of other namespaces")
+			}
+		}
+	}
+	return admitted
+}
+
+// spend reports whether the pod that is being planned is worth so much more effort.
+func (p *plan) spend(effort int) bool {
+	p.effort += effort
+	return p.effort <= maxEffort
+}
+
 func (p *plan) remark(about corev1.ObjectReference, text string) {
-	p.remarks = append(p.remarks, operator.Remark{About: about, Text: text})
+	p.remarks[operator.Remark{About: about, Text: text}] = true
 }
 
 func referToPod(pod *corev1.Pod) corev1.ObjectReference {
@@ -101,6 +137,9 @@ func (p *plan) addAnnotated(pod *corev1.Pod) {
 		p.remark(referToPod(pod), "it is not scraped: name a port in the annotation prometheus.io/port")
 	}
 	for _, port := range ports {
+		if !p.spend(effortOfTarget) {
+			return
+		}
 		b := labels.NewBuilder(labels.EmptyLabels())
 		copyLabels(b, "", pod.Labels)
 		if err := p.addTarget(pod, port, &e, b.Set("job", "kubernetes-pods"), target{pool: "kubernetes-pods"}); err != nil {
@@ -111,16 +150,22 @@ func (p *plan) addAnnotated(pod *corev1.Pod) {
 
 // addMonitored plans what a monitor asks for of a pod; s is the Service by which it selects it, if any.
 func (p *plan) addMonitored(pod *corev1.Pod, m *monitor, s *corev1.Service) {
-	if pod.Namespace != m.ref.Namespace && !operator.IsClusterWide(m.ref.Namespace) {
-		p.remark(m.ref, "only monitors in kube-system and monitoring may select pods of other namespaces")
-		return
+	effort := 1
+	if s != nil {
+		effort += len(s.Spec.Ports)
 	}
 	for _, text := range m.remarks {
 		p.remark(m.ref, text)
 	}
 	for i := range m.Endpoints {
 		e := &m.Endpoints[i]
+		if !p.spend(effort) {
+			return
+		}
 		for _, port := range e.choosePorts(pod, s) {
+			if !p.spend(effortOfTarget) {
+				return
+			}
 			b := describePod(pod, port)
 			b.Set("endpoint", cmp.Or(port.servicePort, port.name, strconv.Itoa(int(port.number))))
 			if s == nil {
@@ -177,6 +222,9 @@ func (p *plan) addTarget(pod *corev1.Pod, port podPort, e *endpoint, b *labels.B
 	}
 	if p.perPod++; p.perPod > maxPerPod {
 		return fmt.Errorf("it has %d targets already", maxPerPod)
+	}
+	if p.perNamespace[pod.Namespace]++; p.perNamespace[pod.Namespace] > maxTargetsOfNamespace {
+		return fmt.Errorf("its namespace has %d targets on this machine already", maxTargetsOfNamespace)
 	}
 	p.targets[fmt.Sprint(pod.UID, t.pool, t.version, t.url, t.labels)] = podTarget{t, referToPod(pod)}
 	return nil

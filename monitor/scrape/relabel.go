@@ -32,6 +32,19 @@ const (
 	maxText        = 256
 )
 
+// weighRelabelings returns about how many bytes they take when they are compiled, or some number above limit.
+func weighRelabelings(all []relabeling, limit int) (total int, err error) {
+	for i := 0; i < len(all) && total <= limit; i++ {
+		weight, err := query.WeighRegex(all[i].Regex, query.MaxInstructions)
+		if err != nil {
+			return 0, fmt.Errorf("a relabeling: %w", err)
+		}
+		total += weight
+	}
+	return total, nil
+}
+
+// compileRelabelings is for those that have been weighed.
 func compileRelabelings(all []relabeling) ([]*relabel.Config, error) {
 	if len(all) > maxRelabelings {
 		return nil, fmt.Errorf("there are more than %d relabelings", maxRelabelings)
@@ -62,11 +75,8 @@ func (r *relabeling) compile() (*relabel.Config, error) {
 		return nil, errors.New("it has too many parts, or too long ones")
 	}
 	if r.Regex != "" {
-		err := query.CheckRegex(r.Regex)
-		if err == nil {
-			c.Regex, err = relabel.NewRegexp(r.Regex)
-		}
-		if err != nil {
+		var err error
+		if c.Regex, err = relabel.NewRegexp(r.Regex); err != nil {
 			return nil, err
 		}
 	}

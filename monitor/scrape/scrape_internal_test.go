@@ -96,13 +96,21 @@ func TestWhatIsScrapedOfAPodAndWhatItsOwnerIsTold(t *testing.T) {
 			kind: "PodMonitor", namespace: "shop",
 			spec: `podMetricsEndpoints: [{port: http, relabelings: [` + strings.Repeat(`{sourceLabels: [job, job], targetLabel: job, replacement: $1$1$1$1$1$1$1$1},`, 30) + `]}]`,
 		},
+		"an event tells nothing of what other namespaces have": {
+			kind: "PodMonitor", namespace: "bank", spec: `namespaceSelector: {matchNames: [shop]}, selector: {matchLabels: {a: b}}`, remark: "only monitors in",
+		},
+		"a regular expression of megabytes": {kind: "PodMonitor", namespace: "shop", spec: `podMetricsEndpoints: [{relabelings: [{regex: '\pL{990}'}]}]`, remark: "too large"},
+		"many that are large together": {
+			kind: "PodMonitor", namespace: "shop", remark: "too large",
+			spec: `podMetricsEndpoints: [` + strings.Repeat(`{relabelings: [`+strings.Repeat(`{regex: '.{990}'},`, 32)+`]},`, 4) + `]`,
+		},
 		"a wrong action": {kind: "PodMonitor", namespace: "shop", spec: `podMetricsEndpoints: [{relabelings: [{action: fly}]}]`, remark: `no action "fly"`},
 	} {
 		p, target, remark := planFor(t, c.annotations, c.kind, c.namespace, strings.ReplaceAll(c.spec, "\t", " ")), "", ""
 		for _, got := range p.targets {
 			target += fmt.Sprint(got.url, " ", got.interval, " ", got.labels)
 		}
-		for _, r := range p.remarks {
+		for r := range p.remarks {
 			remark += r.Text
 		}
 		if target != c.target || !strings.Contains(remark, c.remark) || c.remark == "" && remark != "" {
@@ -260,5 +268,27 @@ func TestHistogramsOfAPartAreSummedUp(t *testing.T) {
 	const want = "h_bucket{verb=\"GET\",le=\"1\"} 1\nh_bucket{verb=\"GET\",le=\"+Inf\"} 2\nh_sum{verb=\"GET\"} 2.5\n"
 	if err != nil || !strings.Contains(got.String(), want) || strings.Contains(got.String(), "unwanted") {
 		t.Errorf("%v\n%s", err, &got)
+	}
+}
+
+func TestPlanningIsBoundedForAPodAndForANamespace(t *testing.T) {
+	var pods []*corev1.Pod
+	for i := range 40 {
+		pod := parse[corev1.Pod](t, fmt.Sprintf(`{metadata: {name: p%d, uid: u%[1]d, annotations: {prometheus.io/scrape: "true"}}, spec: {containers: [{}]}, status: {phase: Running, podIP: 10.0.0.1}}`, i))
+		for port := range int32(200) {
+			pod.Spec.Containers[0].Ports = append(pod.Spec.Containers[0].Ports, corev1.ContainerPort{ContainerPort: 1 + port})
+		}
+		pods = append(pods, pod)
+	}
+	p := planTargets(pods, nil, nil)
+	if len(p.targets) != maxTargetsOfNamespace || len(p.remarks) > 3*len(pods) || !strings.Contains(fmt.Sprint(p.remarks), "too many endpoints and ports") {
+		t.Errorf("%d targets, %d remarks", len(p.targets), len(p.remarks))
+	}
+}
+
+func TestANamespaceThatHasParsedTooLongPauses(t *testing.T) {
+	s, now := &share{}, time.Now()
+	if s.chargeTime(2*time.Second, now) != nil || s.chargeTime(2*time.Second, now) == nil || s.chargeTime(0, now.Add(11*time.Second)) != nil {
+		t.Error("want 3 s at once, and then a tenth of the time")
 	}
 }

@@ -67,7 +67,10 @@ type Scraper struct {
 }
 
 // podQuota bounds the series of pods. Those about scrapes have a quota of their own: they tell that the other is spent.
-type podQuota struct{ series, reports *store.Quota }
+type podQuota struct {
+	series, reports *store.Quota
+	share           *share // of a namespace
+}
 
 // New requests the informers of pods, Services and Nodes.
 func New(c Config) (*Scraper, error) {
@@ -81,7 +84,7 @@ func New(c Config) (*Scraper, error) {
 	core := c.Kit.Informers.Core().V1()
 	s := &Scraper{
 		cfg: c, changed: component.NewDirty[struct{}](), services: core.Services().Lister(), nodes: core.Nodes().Lister(),
-		podsQuota: podQuota{&store.Quota{Limit: c.MaxSeries}, &store.Quota{Limit: 10_000}}, pods: map[string]*corev1.Pod{}, quotas: map[string]podQuota{},
+		podsQuota: podQuota{series: &store.Quota{Limit: c.MaxSeries}, reports: &store.Quota{Limit: 10_000}}, pods: map[string]*corev1.Pod{}, quotas: map[string]podQuota{},
 	}
 	for _, resource := range []string{operator.ServiceMonitors, operator.PodMonitors} {
 		s.monitors = append(s.monitors, &operator.Objects[*monitor]{Access: c.Operator, Resource: resource, Read: readMonitor, Changed: s.noteChange})
@@ -148,7 +151,7 @@ func (s *Scraper) Run(ctx context.Context) error {
 	teller, ofPods := operator.Teller{Recorder: s.cfg.Kit.Recorder}, map[string]*loop{}
 	for {
 		p := s.plan()
-		teller.Tell(p.remarks)
+		teller.Tell(slices.Collect(maps.Keys(p.remarks)))
 		s.applyPlan(ctx, p, ofPods, &scraping)
 		all := slices.AppendSeq(slices.Clone(own), maps.Values(ofPods))
 		s.mu.Lock()
@@ -191,7 +194,7 @@ func (s *Scraper) applyPlan(ctx context.Context, p plan, loops map[string]*loop,
 	for key, t := range p.targets {
 		namespace := t.pod.Namespace
 		if inUse[namespace] = true; s.quotas[namespace] == (podQuota{}) {
-			s.quotas[namespace] = podQuota{halveQuota(s.podsQuota.series), halveQuota(s.podsQuota.reports)}
+			s.quotas[namespace] = podQuota{halveQuota(s.podsQuota.series), halveQuota(s.podsQuota.reports), &share{}}
 		}
 		if loops[key] != nil {
 			continue
@@ -201,7 +204,7 @@ func (s *Scraper) applyPlan(ctx context.Context, p plan, loops map[string]*loop,
 			quota.Limit = min(quota.Limit, t.maxSeries)
 		}
 		loops[key] = &loop{
-			target: t.target, store: s.cfg.Store, quota: quota, reportQuota: s.quotas[namespace].reports,
+			target: t.target, store: s.cfg.Store, quota: quota, reportQuota: s.quotas[namespace].reports, share: s.quotas[namespace].share,
 			read: func(ctx context.Context, w io.Writer) error { return fetch(ctx, s.cfg.Transport, t.url, w) },
 			warn: func(message string) {
 				s.cfg.Kit.Recorder.Eventf(&t.pod, nil, corev1.EventTypeWarning, "SeriesRefused", "Monitor", "%s", message)

@@ -50,6 +50,7 @@ type loop struct {
 	stop  func()               // ends run and waits for it
 
 	quota, reportQuota *store.Quota
+	share              *share
 	lines              map[uint64]line // of the last scrape, by the hash of their name and labels
 	round              uint32
 	reports            map[string]*store.Series // up and scrape_...
@@ -88,6 +89,7 @@ func (l *loop) start(ctx context.Context, delay time.Duration, running *sync.Wai
 			l.run(ctx)
 		}
 		if errors.Is(context.Cause(ctx), errGone) {
+			l.share.chargeMetadata(-len(l.metadata)) // only this goroutine writes it
 			l.round++
 			ends := l.endUnseen(nil)
 			for _, s := range l.reports {
