@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"path/filepath"
@@ -262,28 +263,7 @@ func (p *peer) makeAPI(context.Context) error {
 		Kubelet: apiserver.Kubelet{
 			TLS: p.asClient(identity.UseKubeletClient), CA: p.keyring.trusted[identity.Serving], Port: int32(p.NodePort),
 		},
-		// A joiner has no certificate yet, only a token, which its handler checks.
-		Handlers: append(promQL, []apiserver.Handler{
-			{Path: identity.JoinPath, Handler: join, Open: true},
-			{Path: identity.WitnessJoinPath, Handler: http.HandlerFunc(join.serveWitnessJoin), Open: true},
-			{Path: identity.WitnessPath, Handler: http.HandlerFunc(join.serveWitnessRemoval)},
-			{Path: identity.WorkerPath, Handler: p.workers, Open: true}, // its certificate may have expired
-			{Path: workerPodsPath, Handler: http.HandlerFunc(p.workers.servePods), Open: true},
-			{Path: workerImagesPath + "/", Handler: http.HandlerFunc(p.workers.serveImages), Open: true},
-			{Path: identity.TokensPath, Handler: tokens},
-			{Path: setting.Path, Handler: settingServer{p.store, p.checkVIPIsFree}},
-			{Path: readmitPath, Handler: readmitServer{join}},
-			{Path: statusPath, Handler: st},
-			{Path: logsearch.Path, Handler: http.HandlerFunc(p.serveLogs)},
-			{Path: loki.Path, Handler: http.HandlerFunc(p.serveLogs)},
-			{Path: dashboard.OwnNamespacesPath, Handler: dashboard.OwnNamespaces(p.listRoleBindings)},
-			{Path: rotation.Path, Handler: rotationServer{p}},
-			{Path: upgrade.Path, Handler: p.programs, Unbounded: true},
-			{Path: backupPath, Unbounded: true, Handler: &backupServer{p, log}},
-			{Path: PastRevisionPath, Handler: pastRevisionServer{p.store.RevisionBefore}},
-			{Path: backup.Path, Handler: p.schedule},
-			{Path: backup.KeptPath, Handler: p.schedule},
-		}...),
+		Handlers:      append(promQL, p.listHandlers(join, tokens, st, log)...),
 		SealedKeys:    []string{backup.ScheduleKey},
 		QueryMetrics:  queryMetrics,
 		EnablePlugins: p.API.EnablePlugins, DisablePlugins: p.API.DisablePlugins,
@@ -310,6 +290,32 @@ func (p *peer) makeAPI(context.Context) error {
 	p.informers = p.api.Informers(p.client)
 	st.nodes = p.informers.Core().V1().Nodes().Lister()
 	return nil
+}
+
+// listHandlers returns the mesh's own paths of the API.
+func (p *peer) listHandlers(join *joinServer, tokens *joinTokens, st *statusServer, log *slog.Logger) []apiserver.Handler {
+	return []apiserver.Handler{
+		// A joiner has no certificate yet, only a token, which its handler checks.
+		{Path: identity.JoinPath, Handler: join, Open: true},
+		{Path: identity.WitnessJoinPath, Handler: http.HandlerFunc(join.serveWitnessJoin), Open: true},
+		{Path: identity.WitnessPath, Handler: http.HandlerFunc(join.serveWitnessRemoval)},
+		{Path: identity.WorkerPath, Handler: p.workers, Open: true}, // its certificate may have expired
+		{Path: workerPodsPath, Handler: http.HandlerFunc(p.workers.servePods), Open: true},
+		{Path: workerImagesPath + "/", Handler: http.HandlerFunc(p.workers.serveImages), Open: true},
+		{Path: identity.TokensPath, Handler: tokens},
+		{Path: setting.Path, Handler: settingServer{p.store, p.checkVIPIsFree}},
+		{Path: readmitPath, Handler: readmitServer{join}},
+		{Path: statusPath, Handler: st},
+		{Path: logsearch.Path, Handler: http.HandlerFunc(p.serveLogs)},
+		{Path: loki.Path, Handler: http.HandlerFunc(p.serveLogs)},
+		{Path: dashboard.OwnNamespacesPath, Handler: dashboard.OwnNamespaces(p.listRoleBindings)},
+		{Path: rotation.Path, Handler: rotationServer{p}},
+		{Path: upgrade.Path, Handler: p.programs, Unbounded: true},
+		{Path: backupPath, Unbounded: true, Handler: &backupServer{p, log}},
+		{Path: PastRevisionPath, Handler: pastRevisionServer{p.store.RevisionBefore}},
+		{Path: backup.Path, Handler: p.schedule},
+		{Path: backup.KeptPath, Handler: p.schedule},
+	}
 }
 
 // makeMembership completes what openPort has begun: until the API exists, membership

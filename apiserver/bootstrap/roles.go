@@ -84,6 +84,16 @@ func accountSubjects(names ...string) (all []rbacv1.Subject) {
 	return all
 }
 
+// addRolesOfAllUsers opens the paths that show a user no more than his other rights do.
+func addRolesOfAllUsers(role func(string, []rbacv1.Subject, ...rbacv1.PolicyRule)) {
+	all := []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: "system:authenticated"}}
+	role("system:skein-past-revision", all, rbacv1.PolicyRule{NonResourceURLs: []string{"/mesh/v1/past-revision"}, Verbs: []string{"get"}})
+	role("system:skein-log-search", all,
+		rbacv1.PolicyRule{NonResourceURLs: []string{logsearch.Path}, Verbs: []string{"get"}},
+		rbacv1.PolicyRule{NonResourceURLs: []string{"/loki/api/v1/*"}, Verbs: []string{"get", "post"}})
+	role("system:skein-own-namespaces", all, rbacv1.PolicyRule{NonResourceURLs: []string{"/mesh/v1/own-namespaces"}, Verbs: []string{"get"}})
+}
+
 func componentAccess() (a Access) {
 	role := func(name string, who []rbacv1.Subject, rules ...rbacv1.PolicyRule) {
 		a.ClusterRoles = append(a.ClusterRoles, &rbacv1.ClusterRole{ObjectMeta: defaultMeta("", name), Rules: rules})
@@ -138,17 +148,8 @@ func componentAccess() (a Access) {
 		record)
 	role(monitorUser, userSubject(monitorUser), append(listMonitorRules(), record)...)
 	a.allowReceivers()
-	// What lists at an old resource version show, users may read anyway.
-	role("system:skein-past-revision", []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: "system:authenticated"}},
-		rbacv1.PolicyRule{NonResourceURLs: []string{"/mesh/v1/past-revision"}, Verbs: []string{"get"}})
 	role("system:skein-logs", userSubject("system:skein-logs"), newRule("", resourceNames("pods", "namespaces", "events"), readVerbs()...))
-	// A search shows each user only the lines that his other rights open.
-	role("system:skein-log-search", []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: "system:authenticated"}},
-		rbacv1.PolicyRule{NonResourceURLs: []string{logsearch.Path}, Verbs: []string{"get"}},
-		rbacv1.PolicyRule{NonResourceURLs: []string{"/loki/api/v1/*"}, Verbs: []string{"get", "post"}})
-	// Users learn in which namespaces they have rights, and of no others.
-	role("system:skein-own-namespaces", []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: "system:authenticated"}},
-		rbacv1.PolicyRule{NonResourceURLs: []string{"/mesh/v1/own-namespaces"}, Verbs: []string{"get"}})
+	addRolesOfAllUsers(role)
 	workers := []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: peerid.WorkersGroup}}
 	role("system:skein-worker", workers, // what its components need beyond a node's own rights
 		newRule("", resourceNames("nodes", "namespaces"), readVerbs()...),

@@ -138,8 +138,13 @@ func TestScalingIsNoFasterThanItsBehavior(t *testing.T) {
 		steps          []step
 	}{
 		{"without one: to four, then to the double", "null", 1, []step{
-			{0, 99, 4, "ReadyForNewScale ScaleUpLimit"}, {15, 99, 8, ""}, {30, 99, 16, ""}, {45, 99, 20, "ReadyForNewScale TooManyReplicas"},
-			{60, 3, 20, "ScaleDownStabilized TooManyReplicas"}, {345, 2, 3, "ScaleDownStabilized DesiredWithinRange"}, {700, 0, 1, "ReadyForNewScale TooFewReplicas"},
+			{0, 99, 4, "ReadyForNewScale ScaleUpLimit"},
+			{15, 99, 8, ""},
+			{30, 99, 16, ""},
+			{45, 99, 20, "ReadyForNewScale TooManyReplicas"},
+			{60, 3, 20, "ScaleDownStabilized TooManyReplicas"},
+			{345, 2, 3, "ScaleDownStabilized DesiredWithinRange"},
+			{700, 0, 1, "ReadyForNewScale TooFewReplicas"},
 		}},
 		{"a controller that has taken over does not shrink at once", "null", 10, []step{{0, 2, 10, "ScaleDownStabilized DesiredWithinRange"}, {300, 2, 2, ""}}},
 		{"the faster policy, once a period", "{" + up + "}, " + down + "}}", 2, []step{{0, 20, 6, ""}, {5, 20, 6, "ReadyForNewScale ScaleUpLimit"}, {20, 20, 12, ""}}},

@@ -48,7 +48,7 @@ func (r *round) scaleTarget(ctx context.Context) error {
 	if err != nil {
 		r.warn("FailedGetScale", err.Error())
 		r.setCondition(autoscalingv2.AbleToScale, false, Reason{"FailedGetScale", "the HPA controller was unable to get the target's current scale: " + err.Error()})
-		return nil //nolint:nilerr // the status reports it
+		return nil // the status reports it
 	}
 	r.setCondition(autoscalingv2.AbleToScale, true, Reason{"SucceededGetScale", "the HPA controller was able to get the target's current scale"})
 	h.Status.CurrentReplicas, h.Status.CurrentMetrics = s.Spec.Replicas, nil
@@ -187,7 +187,7 @@ func (r *round) rescale(ctx context.Context, target scale.Target, s *autoscaling
 	if err != nil {
 		r.warn("FailedRescale", fmt.Sprintf("New size: %d; reason: %s; error: %v", desired, why, err))
 		r.setCondition(autoscalingv2.AbleToScale, false, Reason{"FailedUpdateScale", "the HPA controller was unable to update the target scale: " + err.Error()})
-		return nil //nolint:nilerr // the status reports it
+		return nil // the status reports it
 	}
 	if desired > 0 {
 		r.setCondition(autoscalingv2.ScaledToZero, false, notZero)

@@ -13,8 +13,10 @@ import (
 const (
 	// MaxInstructions bounds a regular expression that is matched without a break: that takes time by its size.
 	MaxInstructions = 2000
-	// maxRegexWeight bounds one regular expression, and MaxRegexesWeight those of one owner together.
-	maxRegexWeight, MaxRegexesWeight = 2 << 20, 8 << 20
+	// MaxRegexesWeight bounds in bytes what the regular expressions of one owner compile to.
+	MaxRegexesWeight = 8 << 20
+	// maxRegexWeight bounds one of them.
+	maxRegexWeight = 2 << 20
 )
 
 var errLargeRegex = errors.New("a regular expression is too large, or all are together")

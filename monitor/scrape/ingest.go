@@ -87,7 +87,7 @@ func (in *ingester) parseLines(text []byte) error {
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("read metrics: %.200s", err)
+			return fmt.Errorf("read metrics: %.200s", err.Error()) // it quotes what the pod has sent
 		}
 		switch entry {
 		case textparse.EntrySeries:

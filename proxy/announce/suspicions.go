@@ -71,7 +71,7 @@ func (s *Suspicions) Run(ctx context.Context) error {
 	})
 	for {
 		if err := s.followStore(ctx); ctx.Err() != nil {
-			return nil //nolint:nilerr // that is how it ends
+			return nil // that is how it ends
 		} else if !errors.Is(err, store.ErrCompacted) {
 			return fmt.Errorf("watch silent peers: %w", err)
 		}
