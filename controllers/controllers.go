@@ -126,7 +126,7 @@ func New(cfg Config) (*Controllers, error) {
 // least every [run.Heartbeat] while no reconcile hangs. Run may be called
 // again for a later epoch.
 func (c *Controllers) Run(ctx context.Context, fence role.Fence, progress func()) error {
-	return c.loop.Run(ctx, fence, progress) //nolint:wrapcheck // the loop's errors name their controller
+	return c.loop.Run(ctx, fence, progress)
 }
 
 // Metrics returns the metrics of the controllers' workqueues.

@@ -36,7 +36,7 @@ type linkedPath struct {
 
 // forwardToPort passes r on to the port of a link, through the API.
 func (s *server) forwardToPort(w http.ResponseWriter, r *http.Request, at linkedPath) {
-	l := s.links.find(at.id, findClient(r))
+	l := s.links.findLink(at.id, findClient(r))
 	if l == nil {
 		http.Error(w, "This link has expired, or was made on another machine. The dashboard makes a new one.", http.StatusNotFound)
 		return

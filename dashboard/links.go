@@ -79,7 +79,7 @@ func (s *server) createLink(w http.ResponseWriter, r *http.Request, c credential
 		return
 	}
 	l := &link{id: strings.ToLower(rand.Text()), target: target, credential: c, user: user, key: readKey(r), client: findClient(r)}
-	if !s.links.add(l) {
+	if !s.links.addLink(l) {
 		writeStatus(w, http.StatusTooManyRequests, "this peer has too many links: use another peer, or `skein ui`")
 		return
 	}
@@ -135,8 +135,8 @@ type linkTable struct {
 	links []*link    // the oldest first
 }
 
-// add keeps l for linkLife. It returns false if the table, or the share of its namespace, is full.
-func (t *linkTable) add(l *link) bool {
+// addLink keeps l for linkLife. It returns false if the table, or the share of its namespace, is full.
+func (t *linkTable) addLink(l *link) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	own := slices.DeleteFunc(slices.Clone(t.links), func(o *link) bool { return o.user != l.user })
@@ -146,7 +146,7 @@ func (t *linkTable) add(l *link) bool {
 	if len(t.links) >= maxLinks || t.countNamespaceLocked(l.user) >= maxNamespaceLinks {
 		return false
 	}
-	l.expiry = time.AfterFunc(linkLife, func() { t.remove(func(o *link) bool { return o == l }) })
+	l.expiry = time.AfterFunc(linkLife, func() { t.removeLinks(func(o *link) bool { return o == l }) })
 	t.links = append(t.links, l)
 	return true
 }
@@ -162,8 +162,8 @@ func (t *linkTable) countNamespaceLocked(user string) (count int) {
 	return count
 }
 
-// find returns the link with the id if client may use it, else nil.
-func (t *linkTable) find(id string, client netip.Addr) *link {
+// findLink returns the link with the id if client may use it, else nil.
+func (t *linkTable) findLink(id string, client netip.Addr) *link {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, l := range t.links {
@@ -175,10 +175,10 @@ func (t *linkTable) find(id string, client netip.Addr) *link {
 }
 
 func (t *linkTable) removeByKey(key string) {
-	t.remove(func(l *link) bool { return isSameSecret(l.key, key) })
+	t.removeLinks(func(l *link) bool { return isSameSecret(l.key, key) })
 }
 
-func (t *linkTable) remove(matches func(*link) bool) {
+func (t *linkTable) removeLinks(matches func(*link) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.removeLocked(matches)

@@ -39,7 +39,7 @@ func (m *Mesh) Copy(ctx context.Context, path string, sink Sink) {
 		errs := make([]error, len(sources))
 		var fetching sync.WaitGroup
 		for i, source := range sources {
-			fetching.Go(func() { errs[i] = m.fetch(ctx, source, path, sink) })
+			fetching.Go(func() { errs[i] = m.fetchCopy(ctx, source, path, sink) })
 		}
 		fetching.Wait()
 		before := failing
@@ -69,8 +69,8 @@ func (m *Mesh) listSources() []member.Name {
 	return sources
 }
 
-// fetch brings the copy of one machine up to date, as far as one round allows.
-func (m *Mesh) fetch(ctx context.Context, source member.Name, path string, sink Sink) error {
+// fetchCopy brings the copy of one machine up to date, as far as one round allows.
+func (m *Mesh) fetchCopy(ctx context.Context, source member.Name, path string, sink Sink) error {
 	ctx, cancel := context.WithTimeout(ctx, CopyEvery/2) // one that hangs holds up the next round of all
 	defer cancel()
 	more := true

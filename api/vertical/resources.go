@@ -81,7 +81,7 @@ func Apply(v *Autoscaler, pod *corev1.Pod, ranges []*corev1.LimitRange) []corev1
 		least, most = findBounds(ranges, corev1.LimitTypePod, r)
 		fitPod(sized, fixed, least, most)
 		for _, s := range sized {
-			s.write(r)
+			s.writeResource(r)
 		}
 	}
 	return out
@@ -107,15 +107,15 @@ func newSizing(v *Autoscaler, c *corev1.Container, r corev1.ResourceName) *sizin
 	return s
 }
 
-// limit returns the limit that goes with the request, 0 for none.
-func (s *sizing) limit() int64 {
+// computeLimit returns the limit that goes with the request, 0 for none.
+func (s *sizing) computeLimit() int64 {
 	switch {
 	case s.keepsLimit || s.hadLimit == 0:
 		return s.hadLimit
 	case s.had == 0:
 		return s.request
 	default:
-		return scale(s.hadLimit, s.request, s.had)
+		return scaleAmount(s.hadLimit, s.request, s.had)
 	}
 }
 
@@ -125,9 +125,9 @@ func (s *sizing) keepWithin(least, most int64) {
 	if s.keepsLimit && s.hadLimit > 0 {
 		most = s.hadLimit
 	} else if most > 0 && s.hadLimit > 0 && s.had > 0 {
-		most = max(scale(most, s.had, s.hadLimit), 1)
+		most = max(scaleAmount(most, s.had, s.hadLimit), 1)
 	}
-	s.request = clamp(s.request, least, most)
+	s.request = clampAmount(s.request, least, most)
 }
 
 // fitPod changes all requests in proportion, so that the pod's requests are not below least
@@ -139,21 +139,21 @@ func fitPod(sized []*sizing, fixed sizing, least, most int64) {
 		if s.keepsLimit {
 			fixed.hadLimit += s.hadLimit
 		} else {
-			limits += s.limit()
+			limits += s.computeLimit()
 		}
 	}
 	for _, s := range sized {
 		switch {
 		case fixed.had+requests < least:
-			s.request = scale(s.request, least-fixed.had, requests) + 1 // rounded up
+			s.request = scaleAmount(s.request, least-fixed.had, requests) + 1 // rounded up
 			s.keepWithin(0, 0)
 		case most > fixed.hadLimit && fixed.hadLimit+limits > most && !s.keepsLimit && s.hadLimit > 0:
-			s.keepWithin(0, max(scale(s.limit(), most-fixed.hadLimit, limits), 1))
+			s.keepWithin(0, max(scaleAmount(s.computeLimit(), most-fixed.hadLimit, limits), 1))
 		}
 	}
 }
 
-func (s *sizing) write(r corev1.ResourceName) {
+func (s *sizing) writeResource(r corev1.ResourceName) {
 	if s.request == s.had {
 		return
 	}
@@ -161,7 +161,7 @@ func (s *sizing) write(r corev1.ResourceName) {
 		s.resources.Requests = corev1.ResourceList{}
 	}
 	s.resources.Requests[r] = Quantity(r, s.request)
-	if limit := s.limit(); limit != s.hadLimit {
+	if limit := s.computeLimit(); limit != s.hadLimit {
 		s.resources.Limits[r] = Quantity(r, limit)
 	}
 }
@@ -175,23 +175,23 @@ func findBounds(ranges []*corev1.LimitRange, of corev1.LimitType, r corev1.Resou
 			}
 			least = max(least, Amount(item.Min, r))
 			if m := Amount(item.Max, r); m > 0 {
-				most = clamp(m, 0, most)
+				most = clampAmount(m, 0, most)
 			}
 		}
 	}
 	return least, most
 }
 
-// clamp keeps n within bounds, of which 0 is none.
-func clamp(n, least, most int64) int64 {
+// clampAmount keeps n within bounds, of which 0 is none.
+func clampAmount(n, least, most int64) int64 {
 	if most == 0 {
 		most = math.MaxInt64
 	}
 	return min(max(n, least), most)
 }
 
-// scale returns n*by/of rounded down, at most [MaxAmount]. All are positive.
-func scale(n, by, of int64) int64 {
+// scaleAmount returns n*by/of rounded down, at most [MaxAmount]. All are positive.
+func scaleAmount(n, by, of int64) int64 {
 	hi, lo := bits.Mul64(uint64(n), uint64(by))
 	if hi >= uint64(of) {
 		return MaxAmount

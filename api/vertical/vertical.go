@@ -74,7 +74,7 @@ func scaledResources() []corev1.ResourceName {
 
 // Clamp returns the nearest amount that the policy allows.
 func (p Policy) Clamp(r corev1.ResourceName, amount int64) int64 {
-	return clamp(amount, Amount(p.MinAllowed, r), Amount(p.MaxAllowed, r))
+	return clampAmount(amount, Amount(p.MinAllowed, r), Amount(p.MaxAllowed, r))
 }
 
 // Check returns what is wrong with an autoscaler that the definition of its kind lets in.

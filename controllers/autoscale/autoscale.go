@@ -75,8 +75,8 @@ func (c *Controller) forgetAll() {
 	clear(c.memory)
 }
 
-// recall returns what is kept of the autoscaler, and not of an earlier one of its name.
-func (c *Controller) recall(key run.Key, uid types.UID) *memory {
+// lookUpMemory returns what is kept of the autoscaler, and not of an earlier one of its name.
+func (c *Controller) lookUpMemory(key run.Key, uid types.UID) *memory {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m := c.memory[key]; m == nil || m.uid != uid {
@@ -113,7 +113,7 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if err != nil {
 		return 0, fmt.Errorf("read autoscaler: %w", err)
 	}
-	r := &round{Controller: c, stored: h, hpa: h.DeepCopy(), kept: c.recall(key, h.UID), now: time.Now()}
+	r := &round{Controller: c, stored: h, hpa: h.DeepCopy(), kept: c.lookUpMemory(key, h.UID), now: time.Now()}
 	if err := r.scaleTarget(ctx); err != nil {
 		return 0, err
 	}

@@ -46,7 +46,7 @@ func (r *round) scaleTarget(ctx context.Context) error {
 		s, err = target.Get(ctx)
 	}
 	if err != nil {
-		r.warn("FailedGetScale", err.Error())
+		r.recordWarning("FailedGetScale", err.Error())
 		r.setCondition(autoscalingv2.AbleToScale, false, Reason{"FailedGetScale", "the HPA controller was unable to get the target's current scale: " + err.Error()})
 		return nil // the status reports it
 	}
@@ -61,7 +61,7 @@ func (r *round) scaleTarget(ctx context.Context) error {
 		h.Status.DesiredReplicas = desired
 		return nil
 	default:
-		return r.rescale(ctx, target, s, desired, why)
+		return r.rescaleTarget(ctx, target, s, desired, why)
 	}
 }
 
@@ -121,7 +121,7 @@ func (r *round) consultMetrics(ctx context.Context, s *autoscalingv1.Scale) (bes
 		}
 		if err != nil {
 			reason := "FailedGet" + string(all[i].Type) + "Metric"
-			r.warn(reason, err.Error())
+			r.recordWarning(reason, err.Error())
 			failures = append(failures, Reason{reason, err.Error()})
 			continue
 		}
@@ -132,7 +132,7 @@ func (r *round) consultMetrics(ctx context.Context, s *autoscalingv1.Scale) (bes
 	}
 	if len(failures) > 0 && (len(failures) == len(all) || best.Replicas < w.Replicas) {
 		first := failures[0]
-		r.warn("FailedComputeMetricsReplicas", fmt.Sprintf("invalid metrics (%d invalid out of %d), first error is: %s", len(failures), len(all), first.Message))
+		r.recordWarning("FailedComputeMetricsReplicas", fmt.Sprintf("invalid metrics (%d invalid out of %d), first error is: %s", len(failures), len(all), first.Message))
 		r.setCondition(autoscalingv2.ScalingActive, false, Reason{first.Name, "the HPA was unable to compute the replica count: " + first.Message})
 		return best, false
 	}
@@ -144,7 +144,7 @@ func (r *round) consultMetrics(ctx context.Context, s *autoscalingv1.Scale) (bes
 // another autoscaler's too.
 func (r *round) selectPods(text string) (labels.Selector, []*corev1.Pod, bool) {
 	refuse := func(event string, why Reason) (labels.Selector, []*corev1.Pod, bool) {
-		r.warn(cmp.Or(event, why.Name), why.Message)
+		r.recordWarning(cmp.Or(event, why.Name), why.Message)
 		r.setCondition(autoscalingv2.ScalingActive, false, why)
 		return nil, nil, false
 	}
@@ -162,8 +162,8 @@ func (r *round) selectPods(text string) (labels.Selector, []*corev1.Pod, bool) {
 	return selector, selected, true
 }
 
-// rescale writes the number to the target.
-func (r *round) rescale(ctx context.Context, target scale.Target, s *autoscalingv1.Scale, desired int32, why string) error {
+// rescaleTarget writes the number to the target.
+func (r *round) rescaleTarget(ctx context.Context, target scale.Target, s *autoscalingv1.Scale, desired int32, why string) error {
 	current := s.Spec.Replicas
 	notZero := Reason{"NotScaledToZero", "the HPA controller did not scale the workload to zero"}
 	if desired == 0 {
@@ -185,7 +185,7 @@ func (r *round) rescale(ctx context.Context, target scale.Target, s *autoscaling
 		return err
 	})
 	if err != nil {
-		r.warn("FailedRescale", fmt.Sprintf("New size: %d; reason: %s; error: %v", desired, why, err))
+		r.recordWarning("FailedRescale", fmt.Sprintf("New size: %d; reason: %s; error: %v", desired, why, err))
 		r.setCondition(autoscalingv2.AbleToScale, false, Reason{"FailedUpdateScale", "the HPA controller was unable to update the target scale: " + err.Error()})
 		return nil // the status reports it
 	}
@@ -213,8 +213,8 @@ func (r *round) writeStatus(ctx context.Context) error {
 	return nil
 }
 
-// warn records an event, where users look first when nothing is scaled.
-func (r *round) warn(reason, message string) {
+// recordWarning records an event, where users look first when nothing is scaled.
+func (r *round) recordWarning(reason, message string) {
 	r.kit.Recorder.Eventf(r.stored, nil, corev1.EventTypeWarning, reason, "Rescale", "%s", message)
 }
 

@@ -17,5 +17,5 @@ func Evict(ctx context.Context, client kubernetes.Interface, p *corev1.Pod, dryR
 		DeleteOptions: &metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(p.UID)), DryRun: dryRun},
 	}
 	return client.PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(p.Namespace).Resource("pods").Name(p.Name).SubResource("eviction").
-		MaxRetries(0).Body(eviction).Do(ctx).Error() //nolint:wrapcheck // callers look at the status
+		MaxRetries(0).Body(eviction).Do(ctx).Error()
 }

@@ -25,7 +25,7 @@ import (
 func GetJSON(ctx context.Context, r *rest.Request, into any) error {
 	result := r.SetHeader("Accept", "application/json").Do(ctx)
 	if err := result.Error(); err != nil {
-		return err //nolint:wrapcheck // the API's words reach the user
+		return err
 	}
 	raw, _ := result.Raw() // its error is that above
 	if err := json.Unmarshal(raw, into); err != nil {
@@ -101,5 +101,5 @@ func (t Target) Update(ctx context.Context, s *autoscalingv1.Scale) error {
 	if err != nil {
 		return fmt.Errorf("encode scale: %w", err)
 	}
-	return t.locate(t.Client.Put()).SetHeader("Content-Type", "application/json").Body(body).Do(ctx).Error() //nolint:wrapcheck // the API's words reach the user
+	return t.locate(t.Client.Put()).SetHeader("Content-Type", "application/json").Body(body).Do(ctx).Error()
 }

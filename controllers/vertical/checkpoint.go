@@ -78,7 +78,7 @@ func (r *round) loadCheckpoints(ctx context.Context) error {
 		return nil
 	}
 	var list vpav1.VerticalPodAutoscalerCheckpointList
-	if err := scale.GetJSON(ctx, r.locate(r.api.Get(), checkpoints), &list); err != nil && !apierrors.IsNotFound(err) {
+	if err := scale.GetJSON(ctx, r.addressRequest(r.api.Get(), checkpoints), &list); err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("list checkpoints: %w", err)
 	}
 	r.kept.history, r.kept.checkpoints = History{}, map[string]string{}
@@ -89,7 +89,7 @@ func (r *round) loadCheckpoints(ctx context.Context) error {
 		}
 		r.kept.checkpoints[c.Spec.ContainerName], r.kept.saved = c.Name, c.Status.LastUpdateTime.Time
 		if err := r.kept.history.Load(c); err != nil {
-			r.warn("InvalidCheckpoint", err.Error())
+			r.recordWarning("InvalidCheckpoint", err.Error())
 		}
 	}
 	return nil
@@ -106,7 +106,7 @@ func (r *round) saveCheckpoints(ctx context.Context) error {
 		if r.kept.history[container] != nil {
 			continue
 		}
-		if err := r.locate(r.api.Delete(), checkpoints).Name(name).Do(ctx).Error(); err != nil && !apierrors.IsNotFound(err) {
+		if err := r.addressRequest(r.api.Delete(), checkpoints).Name(name).Do(ctx).Error(); err != nil && !apierrors.IsNotFound(err) {
 			return fmt.Errorf("delete checkpoint %s: %w", name, err)
 		}
 		delete(r.kept.checkpoints, container)
@@ -122,7 +122,7 @@ func (r *round) saveCheckpoint(ctx context.Context, container string) error {
 	c.Spec.VPAObjectName = r.vpa.Name
 	c.OwnerReferences = []metav1.OwnerReference{{APIVersion: c.APIVersion, Kind: "VerticalPodAutoscaler", Name: r.vpa.Name, UID: r.vpa.UID}}
 	if name := r.kept.checkpoints[container]; name != "" {
-		err := replaceFields(ctx, r.locate(r.api.Patch(types.JSONPatchType), checkpoints).Name(name),
+		err := replaceFields(ctx, r.addressRequest(r.api.Patch(types.JSONPatchType), checkpoints).Name(name),
 			map[string]any{"/status": c.Status, "/metadata/annotations": c.Annotations, "/metadata/ownerReferences": c.OwnerReferences})
 		if !apierrors.IsNotFound(err) {
 			return err
@@ -133,7 +133,7 @@ func (r *round) saveCheckpoint(ctx context.Context, container string) error {
 		if err != nil {
 			return fmt.Errorf("encode: %w", err)
 		}
-		return scale.GetJSON(ctx, r.locate(r.api.Post(), checkpoints).SetHeader("Content-Type", "application/json").Body(body), c)
+		return scale.GetJSON(ctx, r.addressRequest(r.api.Post(), checkpoints).SetHeader("Content-Type", "application/json").Body(body), c)
 	}
 	c.Name = r.vpa.Name + "-" + container // as upstream; but another pair may make the same, or it may be too long
 	if err = create(); apierrors.IsAlreadyExists(err) || apierrors.IsInvalid(err) {

@@ -210,7 +210,7 @@ func (h History) Recommend(v *vertical.Autoscaler, pods []*corev1.Pod) *vpav1.Re
 			ContainerName: name, Target: corev1.ResourceList{}, LowerBound: corev1.ResourceList{}, UpperBound: corev1.ResourceList{}, UncappedTarget: corev1.ResourceList{},
 		}
 		for _, r := range policy.Resources() {
-			if lower, target, upper, ok := h[name].estimate(r, len(names)); ok {
+			if lower, target, upper, ok := h[name].estimateRequest(r, len(names)); ok {
 				c.LowerBound[r], c.UpperBound[r] = vertical.Quantity(r, policy.Clamp(r, lower)), vertical.Quantity(r, policy.Clamp(r, upper))
 				c.Target[r], c.UncappedTarget[r] = vertical.Quantity(r, policy.Clamp(r, target)), vertical.Quantity(r, target)
 			}
@@ -225,9 +225,9 @@ func (h History) Recommend(v *vertical.Autoscaler, pods []*corev1.Pod) *vpav1.Re
 	return &vpav1.RecommendedPodResources{ContainerRecommendations: all}
 }
 
-// estimate returns the 50th, 90th and 95th percentile with a margin, and not less than the
+// estimateRequest returns the 50th, 90th and 95th percentile with a margin, and not less than the
 // container's share of the least that a pod gets. The bounds are the wider the shorter the history is.
-func (u *usage) estimate(r corev1.ResourceName, containers int) (lower, target, upper int64, ok bool) {
+func (u *usage) estimateRequest(r corev1.ResourceName, containers int) (lower, target, upper int64, ok bool) {
 	h, unit, least := u.cpu, 1000.0, float64(podMinCPU)
 	if r == corev1.ResourceMemory {
 		h, unit, least = u.copyMemory(), 1, podMinMemory

@@ -77,13 +77,13 @@ func (w Workload) Plan(now time.Time) []Update {
 	})
 	budgets := w.countBudgets()
 	return slices.DeleteFunc(due, func(u Update) bool {
-		return (u.Evict || u.Restarts) && !budgets[ownerOf(u.Pod)].spend(u.Pod)
+		return (u.Evict || u.Restarts) && !budgets[ownerOf(u.Pod)].admitDisruption(u.Pod)
 	})
 }
 
 // chooseUpdate returns how a pod is to be updated, false if not at all.
 func (w Workload) chooseUpdate(mode vpav1.UpdateMode, p *corev1.Pod, now time.Time) (Update, bool) {
-	u, needed := w.assess(p, now)
+	u, needed := w.assessPod(p, now)
 	if needed && mode != vpav1.UpdateModeRecreate && !w.Refused[p.UID] {
 		return u, true // also while an earlier resize is stuck
 	}
@@ -92,8 +92,8 @@ func (w Workload) chooseUpdate(mode vpav1.UpdateMode, p *corev1.Pod, now time.Ti
 	return u, mode == vpav1.UpdateModeRecreate && helps || mode == vpav1.UpdateModeInPlaceOrRecreate && (helps || isStuck(p, now))
 }
 
-// assess returns the pod's update, and whether it is worth making.
-func (w Workload) assess(p *corev1.Pod, now time.Time) (u Update, needed bool) {
+// assessPod returns the pod's update, and whether it is worth making.
+func (w Workload) assessPod(p *corev1.Pod, now time.Time) (u Update, needed bool) {
 	v := w.Autoscaler
 	u = Update{Pod: p, Containers: vertical.Apply(v, p, w.LimitRanges)}
 	had, change := map[corev1.ResourceName]float64{}, map[corev1.ResourceName]float64{}
@@ -156,7 +156,7 @@ func isStuck(p *corev1.Pod, now time.Time) bool {
 // budget is how many pods of one controller may be disrupted, and how many of those that are ready.
 type budget struct{ all, ready int }
 
-func (b *budget) spend(p *corev1.Pod) bool {
+func (b *budget) admitDisruption(p *corev1.Pod) bool {
 	if b.all <= 0 || pods.Ready(p) && b.ready <= 0 {
 		return false
 	}

@@ -43,7 +43,7 @@ type round struct {
 	now       time.Time
 }
 
-func (r *round) locate(request *rest.Request, resource string) *rest.Request {
+func (r *round) addressRequest(request *rest.Request, resource string) *rest.Request {
 	return request.AbsPath("/apis", vpav1.SchemeGroupVersion.String()).Namespace(r.namespace).Resource(resource)
 }
 
@@ -57,7 +57,7 @@ func (r *round) run(ctx context.Context) error {
 		})
 	}
 	if named := r.vpa.Spec.Recommenders; len(named) != 1 || named[0] == nil || named[0].Name == "default" {
-		if err := r.recommend(ctx, selected, wrong); err != nil {
+		if err := r.updateRecommendation(ctx, selected, wrong); err != nil {
 			return err
 		}
 	}
@@ -79,8 +79,8 @@ func (r *round) findWorkload(kind schema.GroupKind, name string) metav1.Object {
 	return found
 }
 
-// recommend takes a sample of the pods, and writes checkpoints and status if there is news.
-func (r *round) recommend(ctx context.Context, selected []*corev1.Pod, wrong error) error {
+// updateRecommendation takes a sample of the pods, and writes checkpoints and status if there is news.
+func (r *round) updateRecommendation(ctx context.Context, selected []*corev1.Pod, wrong error) error {
 	if err := r.loadCheckpoints(ctx); err != nil {
 		return err
 	}
@@ -100,7 +100,7 @@ func (r *round) recommend(ctx context.Context, selected []*corev1.Pod, wrong err
 	if !hasNews(&r.vpa.Status, next) {
 		return nil
 	}
-	request := r.locate(r.api.Patch(types.JSONPatchType), vertical.Resource().Resource).Name(r.vpa.Name).SubResource("status")
+	request := r.addressRequest(r.api.Patch(types.JSONPatchType), vertical.Resource().Resource).Name(r.vpa.Name).SubResource("status")
 	if err := replaceFields(ctx, request, map[string]any{"/status": next}); err != nil {
 		return fmt.Errorf("write status of vertical autoscaler: %w", err)
 	}
@@ -203,10 +203,10 @@ func (r *round) warnOfConflicts(selected []*corev1.Pod) {
 		return
 	}
 	if first := vertical.Choose(r.rivals, selected[0], r.findWorkload); first != nil && first.UID != r.vpa.UID {
-		r.warn("AmbiguousTarget", "the pods get their resources from the older VerticalPodAutoscaler "+first.Name)
+		r.recordWarning("AmbiguousTarget", "the pods get their resources from the older VerticalPodAutoscaler "+first.Name)
 	}
 	if selected[0].Spec.Resources != nil {
-		r.warn("PodLevelResources", "pods that have spec.resources are left as they are")
+		r.recordWarning("PodLevelResources", "pods that have spec.resources are left as they are")
 	}
 	all, _ := r.horizontal.HorizontalPodAutoscalers(r.namespace).List(labels.Everything()) // a lister over a store never fails
 	controlled, target := vertical.PolicyOf(r.vpa, selected[0].Spec.Containers[0].Name).Resources(), r.vpa.Spec.TargetRef
@@ -214,22 +214,24 @@ func (r *round) warnOfConflicts(selected []*corev1.Pod) {
 		if h.Spec.ScaleTargetRef.Kind == target.Kind && h.Spec.ScaleTargetRef.Name == target.Name && slices.ContainsFunc(h.Spec.Metrics, func(m autoscalingv2.MetricSpec) bool {
 			return m.Resource != nil && m.Resource.Target.AverageUtilization != nil && slices.Contains(controlled, m.Resource.Name)
 		}) {
-			r.warn("ConflictingAutoscaler", "HorizontalPodAutoscaler "+h.Name+" goes by a percentage of requests that this one changes: "+
+			r.recordWarning("ConflictingAutoscaler", "HorizontalPodAutoscaler "+h.Name+" goes by a percentage of requests that this one changes: "+
 				"give that an averageValue, or this other controlledResources")
 			return
 		}
 	}
 }
 
-// say records an event, unless it is the last of its reason once more.
-func (r *round) say(kind, reason, message string) {
+// recordEvent records an event, unless it is the last of its reason once more.
+func (r *round) recordEvent(kind, reason, message string) {
 	if r.kept.said[reason] != message {
 		r.kept.said[reason] = message
 		r.kit.Recorder.Eventf(r.vpa, nil, kind, reason, "Autoscale", "%s", message)
 	}
 }
 
-func (r *round) warn(reason, message string) { r.say(corev1.EventTypeWarning, reason, message) }
+func (r *round) recordWarning(reason, message string) {
+	r.recordEvent(corev1.EventTypeWarning, reason, message)
+}
 
 // warnOf records an event for an error, once until there has been none.
 func (r *round) warnOf(reason string, err error) {
@@ -237,7 +239,7 @@ func (r *round) warnOf(reason string, err error) {
 		delete(r.kept.said, reason)
 		return
 	}
-	r.warn(reason, err.Error())
+	r.recordWarning(reason, err.Error())
 }
 
 // replaceFields sends a JSON patch that replaces the fields at the paths as a whole.
@@ -250,5 +252,5 @@ func replaceFields(ctx context.Context, request *rest.Request, fields map[string
 	if err != nil {
 		return fmt.Errorf("encode patch: %w", err)
 	}
-	return request.SetHeader("Accept", "application/json").Body(body).Do(ctx).Error() //nolint:wrapcheck // callers look at the status
+	return request.SetHeader("Accept", "application/json").Body(body).Do(ctx).Error()
 }

@@ -96,7 +96,7 @@ func (r *round) resizePod(ctx context.Context, u Update) {
 		// Invalid is another class of quality of service, which a new pod may have. What a quota
 		// forbids it would forbid a new pod, too.
 		r.kept.refused[u.Pod.UID] = apierrors.IsInvalid(err)
-		r.warn("FailedResize", "pod "+u.Pod.Name+": "+err.Error())
+		r.recordWarning("FailedResize", "pod "+u.Pod.Name+": "+err.Error())
 	}
 }
 
@@ -104,7 +104,7 @@ func (r *round) resizePod(ctx context.Context, u Update) {
 func (r *round) evictPod(ctx context.Context, p *corev1.Pod, dryRun ...string) bool {
 	err := pods.Evict(ctx, r.kit.Client, p, dryRun...)
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
-		r.warn("FailedEviction", err.Error())
+		r.recordWarning("FailedEviction", err.Error())
 	}
 	return err == nil
 }

@@ -147,9 +147,9 @@ func (c *Controller) waitForDefinition(ctx context.Context) (cache.SharedIndexIn
 	}
 }
 
-// recall returns what is kept of an autoscaler, and all that are known in its namespace.
+// lookUpMemory returns what is kept of an autoscaler, and all that are known in its namespace.
 // With nil it forgets the key's.
-func (c *Controller) recall(key run.Key, v *vertical.Autoscaler) (kept *memory, all []*vertical.Autoscaler) {
+func (c *Controller) lookUpMemory(key run.Key, v *vertical.Autoscaler) (kept *memory, all []*vertical.Autoscaler) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	here := c.memory[key.Namespace]
@@ -176,22 +176,22 @@ func (c *Controller) recall(key run.Key, v *vertical.Autoscaler) (kept *memory, 
 func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration, error) {
 	r := &round{Controller: c, namespace: key.Namespace, now: time.Now()}
 	v := &vertical.Autoscaler{}
-	if err := scale.GetJSON(ctx, r.locate(c.api.Get(), vertical.Resource().Resource).Name(key.Name), v); apierrors.IsNotFound(err) {
-		c.recall(key, nil)
+	if err := scale.GetJSON(ctx, r.addressRequest(c.api.Get(), vertical.Resource().Resource).Name(key.Name), v); apierrors.IsNotFound(err) {
+		c.lookUpMemory(key, nil)
 		return 0, nil
 	} else if err != nil {
 		return 0, fmt.Errorf("read vertical autoscaler: %w", err)
 	}
 	v.ManagedFields = nil
 	r.vpa = v.DeepCopy()
-	r.kept, r.rivals = c.recall(key, v)
+	r.kept, r.rivals = c.lookUpMemory(key, v)
 	theirs, err := c.findInstallation(ctx)
 	if err != nil {
 		return 0, err
 	}
 	if theirs != nil {
 		r.kept.history = nil // its checkpoints will be newer
-		r.say(corev1.EventTypeNormal, "Yielded", "the mesh's own autoscaler leaves it to Deployment "+theirs.Namespace+"/"+theirs.Name)
+		r.recordEvent(corev1.EventTypeNormal, "Yielded", "the mesh's own autoscaler leaves it to Deployment "+theirs.Namespace+"/"+theirs.Name)
 		return samplePeriod, nil
 	}
 	if r.isFirst = r.kept.targets == "" && vertical.Check(v) == nil; r.isFirst {

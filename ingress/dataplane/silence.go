@@ -75,7 +75,7 @@ type upload struct {
 func (u upload) Read(p []byte) (int, error) {
 	u.waitForAnswer(0)
 	defer u.waitForAnswer(u.send)
-	return u.ReadCloser.Read(p) //nolint:wrapcheck // the proxy looks at it
+	return u.ReadCloser.Read(p)
 }
 
 // download is the body of an answer: while it is read the backend is waited for.
@@ -87,5 +87,5 @@ type download struct {
 func (d download) Read(p []byte) (int, error) {
 	d.wait(d.read)
 	defer d.timer.Stop()
-	return d.ReadCloser.Read(p) //nolint:wrapcheck // the proxy looks at it
+	return d.ReadCloser.Read(p)
 }

@@ -189,7 +189,7 @@ func (t *tailer) markDue(d *directory) {
 	}
 }
 
-func (t *tailer) postpone(d *directory) {
+func (t *tailer) postponeDirectory(d *directory) {
 	if len(t.postponed) == 0 {
 		t.settled = time.After(settleAfter)
 	}
@@ -211,7 +211,7 @@ func (t *tailer) readRound() time.Duration {
 
 // retryLater postpones d, and tells why once an hour.
 func (t *tailer) retryLater(d *directory, err error) {
-	t.postpone(d)
+	t.postponeDirectory(d)
 	if t.warnedAt.IsZero() || time.Since(t.warnedAt) > time.Hour {
 		t.warnedAt = time.Now()
 		t.Log.Warn("the logs of containers are collected late", "err", err)

@@ -137,7 +137,7 @@ func (t *tailer) readContainer(d *directory, dir *os.File) error {
 	if time.Since(c.readAt) >= settleAfter {
 		t.endLines(d)
 	} else if len(c.listHeld()) > 0 {
-		t.postpone(d)
+		t.postponeDirectory(d)
 	}
 	return nil
 }
@@ -189,7 +189,7 @@ func (t *tailer) endLines(d *directory) {
 		return
 	}
 	if t.store.MakeRoom(t.Node) != nil {
-		t.postpone(d)
+		t.postponeDirectory(d)
 		return
 	}
 	var lines record.Batch

@@ -42,20 +42,20 @@ func parseExpression(text string) (expression, error) {
 	p := &parser{rest: text}
 	var e expression
 	switch {
-	case p.accept("sum"):
+	case p.acceptToken("sum"):
 		p.parseMetric(&e)
-	case p.accept("vector"):
+	case p.acceptToken("vector"):
 		p.parseNumbers(&e)
 	default:
 		p.parseLogs(&e)
 	}
 	if p.skipSpace(); p.rest != "" {
-		p.fail("the end")
+		p.recordSyntaxError("the end")
 	}
 	return e, p.err
 }
 
-func (p *parser) fail(wanted string) {
+func (p *parser) recordSyntaxError(wanted string) {
 	if p.err == nil {
 		p.err = fmt.Errorf("parse error at %.30q: want %s. Of LogQL Skein has stream selectors, the line filters |= != |~ !~, "+
 			"and sum [by (labels)] of count_over_time or rate", p.rest, wanted)
@@ -70,15 +70,15 @@ func (p *parser) skipSpace() {
 	}
 }
 
-func (p *parser) accept(token string) (ok bool) {
+func (p *parser) acceptToken(token string) (ok bool) {
 	p.skipSpace()
 	p.rest, ok = strings.CutPrefix(p.rest, token)
 	return ok
 }
 
-func (p *parser) expect(token string) {
-	if !p.accept(token) {
-		p.fail(token)
+func (p *parser) expectToken(token string) {
+	if !p.acceptToken(token) {
+		p.recordSyntaxError(token)
 	}
 }
 
@@ -88,7 +88,7 @@ func (p *parser) readWord(wanted string) string {
 	rest := strings.TrimLeft(p.rest, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.")
 	word := p.rest[:len(p.rest)-len(rest)]
 	if p.rest = rest; word == "" {
-		p.fail(wanted)
+		p.recordSyntaxError(wanted)
 	}
 	return word
 }
@@ -97,7 +97,7 @@ func (p *parser) readString() string {
 	p.skipSpace()
 	quoted, err := strconv.QuotedPrefix(p.rest)
 	if err != nil {
-		p.fail("a string in quotes")
+		p.recordSyntaxError("a string in quotes")
 		return ""
 	}
 	p.rest = p.rest[len(quoted):]
@@ -108,7 +108,7 @@ func (p *parser) readString() string {
 // readCondition reads an operator and its string. The operators that say yes are equals and matches.
 func (p *parser) readCondition(equals, matches string) (c query.Condition, ok bool) {
 	for _, operator := range []string{matches, equals, "!=", "!~"} {
-		if p.accept(operator) {
+		if p.acceptToken(operator) {
 			return query.Condition{Value: p.readString(), Regexp: strings.HasSuffix(operator, "~"), Not: operator[0] == '!'}, true
 		}
 	}
@@ -116,15 +116,15 @@ func (p *parser) readCondition(equals, matches string) (c query.Condition, ok bo
 }
 
 func (p *parser) parseLogs(e *expression) {
-	p.expect("{")
-	for p.err == nil && !p.accept("}") {
+	p.expectToken("{")
+	for p.err == nil && !p.acceptToken("}") {
 		if len(e.matchers) > 0 {
-			p.expect(",")
+			p.expectToken(",")
 		}
 		label := p.readWord("a label")
 		c, ok := p.readCondition("=", "=~")
 		if !ok {
-			p.fail("one of = != =~ !~")
+			p.recordSyntaxError("one of = != =~ !~")
 		}
 		c.Label = label
 		e.matchers = append(e.matchers, c)
@@ -141,46 +141,46 @@ func (p *parser) parseFilters(e *expression) {
 			continue
 		}
 		before := p.rest
-		if !p.accept("|") {
+		if !p.acceptToken("|") {
 			return
 		}
-		if !p.accept("drop") || !p.accept("__error__") { // Grafana adds it to its histogram; no line has that label
+		if !p.acceptToken("drop") || !p.acceptToken("__error__") { // Grafana adds it to its histogram; no line has that label
 			p.rest = before
-			p.fail("a line filter")
+			p.recordSyntaxError("a line filter")
 		}
 	}
 }
 
 func (p *parser) parseMetric(e *expression) {
 	hasGrouping := p.parseGrouping(e)
-	p.expect("(")
-	if e.isRate = p.accept("rate"); !e.isRate {
-		p.expect("count_over_time")
+	p.expectToken("(")
+	if e.isRate = p.acceptToken("rate"); !e.isRate {
+		p.expectToken("count_over_time")
 	}
-	p.expect("(")
+	p.expectToken("(")
 	p.parseLogs(e)
-	p.expect("[")
+	p.expectToken("[")
 	over, err := model.ParseDuration(p.readWord("a duration"))
 	if e.over = time.Duration(over); err != nil || over <= 0 {
-		p.fail("a duration such as 5m before this")
+		p.recordSyntaxError("a duration such as 5m before this")
 	}
-	p.expect("]")
+	p.expectToken("]")
 	p.parseFilters(e)
-	p.expect(")")
-	p.expect(")")
+	p.expectToken(")")
+	p.expectToken(")")
 	if !hasGrouping {
 		p.parseGrouping(e)
 	}
 }
 
 func (p *parser) parseGrouping(e *expression) bool {
-	if !p.accept("by") {
+	if !p.acceptToken("by") {
 		return false
 	}
-	p.expect("(")
-	for p.err == nil && !p.accept(")") {
+	p.expectToken("(")
+	for p.err == nil && !p.acceptToken(")") {
 		if len(e.by) > 0 {
-			p.expect(",")
+			p.expectToken(",")
 		}
 		e.by = append(e.by, p.readWord("a label"))
 	}
@@ -190,14 +190,14 @@ func (p *parser) parseGrouping(e *expression) bool {
 func (p *parser) parseNumbers(e *expression) {
 	e.isNumber = true
 	for p.err == nil {
-		p.expect("(")
+		p.expectToken("(")
 		n, err := strconv.ParseFloat(p.readWord("a number"), 64)
 		if e.number += n; err != nil {
-			p.fail("a number before this")
+			p.recordSyntaxError("a number before this")
 		}
-		if p.expect(")"); !p.accept("+") {
+		if p.expectToken(")"); !p.acceptToken("+") {
 			return
 		}
-		p.expect("vector")
+		p.expectToken("vector")
 	}
 }

@@ -87,9 +87,9 @@ func (c *call) answerPath(ctx context.Context, path string) (any, error) {
 	return nil, query.Refusal{Status: http.StatusNotFound, Reason: "of Loki's API Skein has query_range, query, labels, label/NAME/values and series"}
 }
 
-// search completes q with the expression. A namespace or source that it names spares the questions
+// searchLogs completes q with the expression. A namespace or source that it names spares the questions
 // for the user's rights in all others.
-func (c *call) search(ctx context.Context, e expression, q query.Query) (query.Found, error) {
+func (c *call) searchLogs(ctx context.Context, e expression, q query.Query) (query.Found, error) {
 	q.Matchers, q.Filters = e.matchers, e.filters
 	for _, m := range e.matchers {
 		switch {
@@ -207,7 +207,7 @@ func (c *call) answerLines(ctx context.Context, e expression, start, end int64) 
 		return nil, errors.New("interval: Skein gives all lines, not some")
 	}
 	q := query.Query{Kind: query.Lines, Since: start, Until: end, Limit: limit, Oldest: direction == "forward"}
-	found, err := c.search(ctx, e, q)
+	found, err := c.searchLogs(ctx, e, q)
 	if err != nil {
 		return nil, err
 	}
@@ -250,7 +250,7 @@ func (c *call) listSeries(ctx context.Context, selectors []string) ([]map[string
 		if e.isNumber || e.over > 0 || len(e.filters) > 0 {
 			return nil, fmt.Errorf("%.30q: want a stream selector alone", selector)
 		}
-		found, err := c.search(ctx, e, query.Query{Kind: query.Streams, Since: start, Until: end})
+		found, err := c.searchLogs(ctx, e, query.Query{Kind: query.Streams, Since: start, Until: end})
 		if err != nil {
 			return nil, err
 		}

@@ -54,7 +54,7 @@ func (c *call) evaluateMetric(ctx context.Context, e expression, at steps) ([]*s
 	if since < 0 {
 		return nil, fmt.Errorf("the range %v begins before 1970", e.over)
 	}
-	found, err := c.search(ctx, e, query.Query{Kind: query.Counts, Since: since, Until: at.end + 1, Step: findDivisor(at.step, int64(e.over)), By: e.by})
+	found, err := c.searchLogs(ctx, e, query.Query{Kind: query.Counts, Since: since, Until: at.end + 1, Step: findDivisor(at.step, int64(e.over)), By: e.by})
 	if err != nil {
 		return nil, err
 	}

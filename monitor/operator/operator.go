@@ -96,7 +96,7 @@ func (o *Objects[T]) Run(ctx context.Context) error {
 			_, exists, _ := i.GetStore().GetByKey(name) // a store in memory does not fail
 			return exists
 		}) {
-			stop = o.watch(ctx)
+			stop = o.watchObjects(ctx)
 		}
 	}
 }
@@ -107,8 +107,8 @@ type listsFirst struct{ *cache.ListWatch }
 // IsWatchListSemanticsUnSupported is what the reflector asks.
 func (listsFirst) IsWatchListSemanticsUnSupported() bool { return true }
 
-// watch follows the objects until stop is called, which forgets them.
-func (o *Objects[T]) watch(ctx context.Context) (stop func()) {
+// watchObjects follows the objects until stop is called, which forgets them.
+func (o *Objects[T]) watchObjects(ctx context.Context) (stop func()) {
 	client := o.Access.Client.Resource(schema.GroupVersionResource{Group: Group, Version: "v1", Resource: o.Resource})
 	informer := cache.NewSharedIndexInformer(listsFirst{&cache.ListWatch{
 		ListWithContextFunc:  func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return client.List(ctx, o) },

@@ -55,7 +55,7 @@ func (e *Engine) answerRange(ctx context.Context, r Request) (Reply, error) {
 
 func (e *Engine) answerQuery(ctx context.Context, r Request, when span) (Reply, error) {
 	expr := r.Form.Get("query")
-	result, _, err := e.evaluate(ctx, e.newView(r.Namespace, store.User), expr, when)
+	result, _, err := e.evaluateQuery(ctx, e.newView(r.Namespace, store.User), expr, when)
 	if err != nil {
 		return Reply{}, err
 	}

@@ -101,7 +101,7 @@ func (e *Engine) Instant(ctx context.Context, namespace, expr string, at time.Ti
 		asker = store.Cluster
 	}
 	err = e.runBounded(ctx, namespace, asker, func(ctx context.Context) error {
-		result, partial, err := e.evaluate(ctx, e.newView(namespace, asker), expr, span{start: at, end: at})
+		result, partial, err := e.evaluateQuery(ctx, e.newView(namespace, asker), expr, span{start: at, end: at})
 		if err != nil {
 			return err
 		}
@@ -121,8 +121,8 @@ func (e *Engine) Instant(ctx context.Context, namespace, expr string, at time.Ti
 	return found, err
 }
 
-// evaluate runs a query. It does not close it, so the result is the caller's, and no pool keeps its memory.
-func (e *Engine) evaluate(ctx context.Context, view View, expr string, when span) (result *promql.Result, partial bool, err error) {
+// evaluateQuery runs a query. It does not close it, so the result is the caller's, and no pool keeps its memory.
+func (e *Engine) evaluateQuery(ctx context.Context, view View, expr string, when span) (result *promql.Result, partial bool, err error) {
 	parsed, err := parseChecked(expr, when)
 	if err != nil {
 		return nil, false, badRequest{err}

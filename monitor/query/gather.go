@@ -35,9 +35,9 @@ type answer struct {
 	found     [][]store.Found // for each selector; nil until it is complete
 }
 
-// reserve takes bytes of the budget for an answer. When that is spent the largest answer gives way
+// reserveBytes takes bytes of the budget for an answer. When that is spent the largest answer gives way
 // if it is a worker's, which could else fail all queries; if it is a full peer's, the query fails.
-func (g *gathering) reserve(a *answer, bytes int) error {
+func (g *gathering) reserveBytes(a *answer, bytes int) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if a.isDropped || g.tooLarge {
@@ -63,7 +63,7 @@ func (g *gathering) readAnswer(from member.Peer, r io.Reader, selectors []store.
 	g.mu.Lock()
 	g.answers[from.Name] = a
 	g.mu.Unlock()
-	found, err := store.ReadAnswer(r, len(selectors), func(bytes int) error { return g.reserve(a, bytes) })
+	found, err := store.ReadAnswer(r, len(selectors), func(bytes int) error { return g.reserveBytes(a, bytes) })
 	if err != nil {
 		return err
 	}

@@ -34,9 +34,9 @@ func (a *alert) describeState() string {
 // alerts are those of one rule.
 type alerts map[labels.Labels]*alert
 
-// step moves the alerts on by one evaluation, as Prometheus does: holding are those that it has found.
+// advanceStates moves the alerts on by one evaluation, as Prometheus does: holding are those that it has found.
 // One that is partial ends none.
-func (all alerts) step(r *rule, holding []*alert, now time.Time, isPartial bool) {
+func (all alerts) advanceStates(r *rule, holding []*alert, now time.Time, isPartial bool) {
 	for _, a := range holding {
 		if before := all[a.labels]; before != nil && before.resolvedAt.IsZero() {
 			a.activeAt, a.firedAt = before.activeAt, before.firedAt

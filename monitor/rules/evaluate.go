@@ -115,7 +115,7 @@ func (r *runner) evaluateGroup(ctx context.Context, o *object, g *group) GroupSt
 		state := r.states[rule.key]
 		err := r.evaluateRule(ctx, rule, state, g.Limit, at)
 		if rule.Alert != "" && ctx.Err() == nil {
-			r.notifier.notify(ctx, rule.Alert, state)
+			r.notifier.notifyReceivers(ctx, rule.Alert, state)
 		}
 		status.Rules = append(status.Rules, describeRule(rule, state.alerts, began, err))
 	}
@@ -123,8 +123,8 @@ func (r *runner) evaluateGroup(ctx context.Context, o *object, g *group) GroupSt
 	return status
 }
 
-// ask is for what a partial answer is good enough for.
-func (r *runner) ask(ctx context.Context, expr string, at time.Time) (promql.Vector, error) {
+// queryAllowingPartial is for what a partial answer is good enough for.
+func (r *runner) queryAllowingPartial(ctx context.Context, expr string, at time.Time) (promql.Vector, error) {
 	found, err := r.cfg.Engine.Instant(ctx, r.confinedTo(), expr, at)
 	if errors.Is(err, query.ErrPartial) {
 		return found, nil
@@ -156,7 +156,7 @@ func (r *runner) evaluateRule(ctx context.Context, rule *rule, state *ruleState,
 	values := map[labels.Labels]float64{}
 	if rule.Record != "" {
 		for _, s := range found[:min(len(found), r.quota.Limit+1)] { // one too many, which is reported
-			values[r.relabel(s.Metric, rule.Labels).Set(nameLabel, rule.Record).Labels()] = s.F
+			values[r.overrideLabels(s.Metric, rule.Labels).Set(nameLabel, rule.Record).Labels()] = s.F
 		}
 		if len(values) < min(len(found), r.quota.Limit) {
 			return errors.New("several series have the same labels after those of the rule are set")
@@ -175,8 +175,8 @@ func (r *runner) evaluateRule(ctx context.Context, rule *rule, state *ruleState,
 	return cmp.Or(r.writeSeries(state, values, at), flaw)
 }
 
-// relabel returns the labels of a result without its name, and with those of the rule.
-func (r *runner) relabel(of labels.Labels, with map[string]string) *labels.Builder {
+// overrideLabels returns the labels of a result without its name, and with those of the rule.
+func (r *runner) overrideLabels(of labels.Labels, with map[string]string) *labels.Builder {
 	b := labels.NewBuilder(of)
 	for name, value := range with {
 		b.Set(name, value)
@@ -200,20 +200,20 @@ func (r *runner) stepAlerts(ctx context.Context, rule *rule, state *ruleState, f
 	if state.alerts == nil { // another peer, or this one before its restart, may have counted
 		state.alerts = alerts{}
 		if len(found) > 0 {
-			before, _ := r.ask(ctx, "ALERTS_FOR_STATE{alertname="+strconv.Quote(rule.Alert)+"}", at) // without it they begin anew
+			before, _ := r.queryAllowingPartial(ctx, "ALERTS_FOR_STATE{alertname="+strconv.Quote(rule.Alert)+"}", at) // without it they begin anew
 			for _, s := range before {
 				if s.F > 0 && s.F <= float64(at.Unix()) { // any pod may expose such a series
-					activeAt[r.relabel(s.Metric, nil).Labels()] = time.Unix(int64(s.F), 0)
+					activeAt[r.overrideLabels(s.Metric, nil).Labels()] = time.Unix(int64(s.F), 0)
 				}
 			}
 		}
 	}
 	var holding []*alert
 	for _, s := range found {
-		ls := r.relabel(s.Metric, expandAll(ctx, rule.Labels, s, r.ask)).Set("alertname", rule.Alert).Labels()
-		holding = append(holding, &alert{labels: ls, annotations: expandAll(ctx, rule.Annotations, s, r.ask), value: s.F, activeAt: cmp.Or(activeAt[ls], at)})
+		ls := r.overrideLabels(s.Metric, expandAll(ctx, rule.Labels, s, r.queryAllowingPartial)).Set("alertname", rule.Alert).Labels()
+		holding = append(holding, &alert{labels: ls, annotations: expandAll(ctx, rule.Annotations, s, r.queryAllowingPartial), value: s.F, activeAt: cmp.Or(activeAt[ls], at)})
 	}
-	state.alerts.step(rule, holding, at, isPartial)
+	state.alerts.advanceStates(rule, holding, at, isPartial)
 	return nil
 }
 

@@ -72,19 +72,19 @@ func (n *notifier) readReceivers(ctx context.Context) {
 		isValid, names[r.Name] = isValid && !names[r.Name] && (r.Webhook == nil) != (r.Email == nil), true
 	}
 	if !isValid { // the parser's error may quote a password
-		n.warn("%s must be a list of receivers, each with a name of its own, optional match, and either webhook or email", receiversKey)
+		n.recordWarning("%s must be a list of receivers, each with a name of its own, optional match, and either webhook or email", receiversKey)
 		return
 	}
 	n.receivers = read
 }
 
-func (n *notifier) warn(format string, args ...any) {
+func (n *notifier) recordWarning(format string, args ...any) {
 	n.kit.Recorder.Eventf(&n.secret, nil, corev1.EventTypeWarning, "AlertNotSent", "Notify", format, args...)
 }
 
-// notify sends each receiver the alerts of a rule if it has not heard of them as they are. What
+// notifyReceivers sends each receiver the alerts of a rule if it has not heard of them as they are. What
 // fails is tried again after the next evaluation.
-func (n *notifier) notify(ctx context.Context, alertName string, state *ruleState) {
+func (n *notifier) notifyReceivers(ctx context.Context, alertName string, state *ruleState) {
 	if len(state.alerts) == 0 {
 		state.deliveries = nil
 		return
@@ -100,9 +100,9 @@ func (n *notifier) notify(ctx context.Context, alertName string, state *ruleStat
 		if len(due) == 0 || n.hasFailed[r.Name] {
 			continue
 		}
-		if err := r.send(ctx, newMessage(r.Name, alertName, due)); err != nil {
+		if err := r.sendMessage(ctx, newMessage(r.Name, alertName, due)); err != nil {
 			n.hasFailed[r.Name] = true
-			n.warn("receiver %s: %.500s", r.Name, err)
+			n.recordWarning("receiver %s: %.500s", r.Name, err)
 			continue
 		}
 		state.deliveries[r.Name] = next
@@ -134,13 +134,13 @@ func chooseNews(all alerts, match map[string]string, known *delivery, now time.T
 	return due, next
 }
 
-func (r *receiver) send(ctx context.Context, m *message) error {
+func (r *receiver) sendMessage(ctx context.Context, m *message) error {
 	ctx, cancel := context.WithTimeout(ctx, sendWithin)
 	defer cancel()
 	if r.Webhook != nil {
-		return r.Webhook.send(ctx, m)
+		return r.Webhook.sendMessage(ctx, m)
 	}
-	return r.Email.send(ctx, m)
+	return r.Email.sendMessage(ctx, m)
 }
 
 // message is the payload of Alertmanager's webhook, version 4.

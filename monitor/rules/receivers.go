@@ -25,8 +25,8 @@ type webhook struct {
 	Headers map[string]string `json:"headers"`
 }
 
-// send follows no redirect. Its errors do not have the URL, which is often the secret.
-func (w *webhook) send(ctx context.Context, m *message) error {
+// sendMessage follows no redirect. Its errors do not have the URL, which is often the secret.
+func (w *webhook) sendMessage(ctx context.Context, m *message) error {
 	body, _ := json.Marshal(m) // of texts and times
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, w.URL, bytes.NewReader(body))
 	if err != nil {
@@ -60,7 +60,7 @@ type email struct {
 	RequireTLS *bool    `json:"requireTLS"` // nil: true
 }
 
-func (e *email) send(ctx context.Context, m *message) error {
+func (e *email) sendMessage(ctx context.Context, m *message) error {
 	host, port, err := net.SplitHostPort(e.Smarthost)
 	if err != nil {
 		return err
@@ -89,10 +89,10 @@ func (e *email) send(ctx context.Context, m *message) error {
 			return err
 		}
 	}
-	return e.transmit(c, m)
+	return e.transmitMail(c, m)
 }
 
-func (e *email) transmit(c *smtp.Client, m *message) error {
+func (e *email) transmitMail(c *smtp.Client, m *message) error {
 	if err := c.Mail(e.From); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (e *email) transmit(c *smtp.Client, m *message) error {
 	if err != nil {
 		return err
 	}
-	if _, err := io.WriteString(w, e.compose(m, time.Now())); err != nil {
+	if _, err := io.WriteString(w, e.composeMail(m, time.Now())); err != nil {
 		return err
 	}
 	if err := w.Close(); err != nil {
@@ -115,8 +115,8 @@ func (e *email) transmit(c *smtp.Client, m *message) error {
 	return nil
 }
 
-// compose returns the mail (RFC 5322). The subject is encoded: a rule's author chooses it.
-func (e *email) compose(m *message, now time.Time) string {
+// composeMail returns the mail (RFC 5322). The subject is encoded: a rule's author chooses it.
+func (e *email) composeMail(m *message, now time.Time) string {
 	var mail strings.Builder
 	subject := fmt.Sprintf("[%s:%d] %.200s", strings.ToUpper(m.Status), len(m.Alerts)+m.TruncatedAlerts, m.GroupLabels["alertname"])
 	fmt.Fprintf(&mail, "From: %s\r\nTo: %s\r\nSubject: %s\r\nDate: %s\r\n", e.From, strings.Join(e.To, ", "), mime.QEncoding.Encode("utf-8", subject), now.Format(time.RFC1123Z))

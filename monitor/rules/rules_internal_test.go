@@ -187,11 +187,11 @@ func TestMailIsSentOnlyWithTLSUnlessThatIsWaived(t *testing.T) {
 	}()
 	m := newMessage("ops", "Many\r\nBcc: x", []*alert{{labels: labels.FromStrings("pod", "web"), firedAt: time.Now()}})
 	e := &email{Smarthost: l.Addr().String(), From: "mesh@example.com", To: []string{"ops@example.com"}}
-	if err := e.send(t.Context(), m); err == nil || len(mails) > 0 {
+	if err := e.sendMessage(t.Context(), m); err == nil || len(mails) > 0 {
 		t.Fatalf("without TLS: %v", err)
 	}
 	e.RequireTLS = new(false)
-	if err := e.send(t.Context(), m); err != nil {
+	if err := e.sendMessage(t.Context(), m); err != nil {
 		t.Fatal(err)
 	}
 	if mail := <-mails; !strings.Contains(mail, "FIRING:1") || !strings.Contains(mail, "pod: web") || strings.Contains(mail, "\nBcc") {

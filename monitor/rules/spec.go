@@ -93,7 +93,7 @@ func readObject(u *unstructured.Unstructured) *object {
 			r.Labels = map[string]string{}
 			maps.Copy(r.Labels, g.Labels)
 			maps.Copy(r.Labels, own)
-			if err := r.check(o.ref.Namespace); err != nil {
+			if err := r.checkFields(o.ref.Namespace); err != nil {
 				o.remarks = append(o.remarks, fmt.Sprintf("the rule %.100s is not used: %.500v", r.Record+r.Alert, err))
 				continue
 			}
@@ -139,7 +139,7 @@ func (r *rule) checkSizes() error {
 	return nil
 }
 
-func (r *rule) check(namespace string) error {
+func (r *rule) checkFields(namespace string) error {
 	if (r.Record == "") == (r.Alert == "") {
 		return errors.New("it needs either record or alert")
 	}

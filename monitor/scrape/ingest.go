@@ -61,7 +61,9 @@ func (in *ingester) Write(p []byte) (int, error) {
 	return len(p), err
 }
 
-func (in *ingester) finish() error { return in.parseLines(bytes.TrimSuffix(in.pending, []byte("\n"))) }
+func (in *ingester) parseLastLine() error {
+	return in.parseLines(bytes.TrimSuffix(in.pending, []byte("\n")))
+}
 
 // parseLines takes whole lines, the last without its end. The byte after them is overwritten by one.
 func (in *ingester) parseLines(text []byte) error {

@@ -29,8 +29,8 @@ type exposition struct {
 	err   error
 }
 
-// add writes a sample; pairs are the names and values of its labels.
-func (e *exposition) add(name string, value float64, pairs ...string) {
+// addSample writes a sample; pairs are the names and values of its labels.
+func (e *exposition) addSample(name string, value float64, pairs ...string) {
 	e.line = e.line[:0]
 	if e.typed == nil {
 		e.typed = map[string]bool{}
@@ -65,8 +65,8 @@ func (s *Scraper) writeMachine(_ context.Context, w io.Writer) error {
 	for _, path := range []string{"/", s.cfg.DataDir} {
 		var fs syscall.Statfs_t
 		if syscall.Statfs(path, &fs) == nil {
-			e.add("node_filesystem_size_bytes", float64(fs.Blocks)*float64(fs.Bsize), "mountpoint", path)
-			e.add("node_filesystem_avail_bytes", float64(fs.Bavail)*float64(fs.Bsize), "mountpoint", path)
+			e.addSample("node_filesystem_size_bytes", float64(fs.Blocks)*float64(fs.Bsize), "mountpoint", path)
+			e.addSample("node_filesystem_avail_bytes", float64(fs.Bavail)*float64(fs.Bsize), "mountpoint", path)
 		}
 	}
 	return cmp.Or(err, e.err)
@@ -81,16 +81,16 @@ func (e *exposition) addCPUs(proc procfs.FS) error {
 		for mode, v := range map[string]float64{
 			"user": c.User, "nice": c.Nice, "system": c.System, "idle": c.Idle, "iowait": c.Iowait, "irq": c.IRQ, "softirq": c.SoftIRQ, "steal": c.Steal,
 		} {
-			e.add("node_cpu_seconds_total", v, "cpu", strconv.FormatInt(number, 10), "mode", mode)
+			e.addSample("node_cpu_seconds_total", v, "cpu", strconv.FormatInt(number, 10), "mode", mode)
 		}
 	}
 	c := stat.CPUTotal
-	e.add("node_cpu_usage_seconds_total", c.User+c.Nice+c.System+c.IRQ+c.SoftIRQ+c.Steal)
-	e.add("node_boot_time_seconds", float64(stat.BootTime))
+	e.addSample("node_cpu_usage_seconds_total", c.User+c.Nice+c.System+c.IRQ+c.SoftIRQ+c.Steal)
+	e.addSample("node_boot_time_seconds", float64(stat.BootTime))
 	if load, err := proc.LoadAvg(); err == nil {
-		e.add("node_load1", load.Load1)
-		e.add("node_load5", load.Load5)
-		e.add("node_load15", load.Load15)
+		e.addSample("node_load1", load.Load1)
+		e.addSample("node_load5", load.Load5)
+		e.addSample("node_load15", load.Load15)
 	}
 	return nil
 }
@@ -105,11 +105,11 @@ func (e *exposition) addMemory(proc procfs.FS) error {
 		"Slab": m.SlabBytes, "SwapTotal": m.SwapTotalBytes, "SwapFree": m.SwapFreeBytes,
 	} {
 		if v != nil {
-			e.add("node_memory_"+name+"_bytes", float64(*v))
+			e.addSample("node_memory_"+name+"_bytes", float64(*v))
 		}
 	}
 	if m.MemTotalBytes != nil && m.MemAvailableBytes != nil {
-		e.add("node_memory_working_set_bytes", float64(*m.MemTotalBytes)-float64(*m.MemAvailableBytes))
+		e.addSample("node_memory_working_set_bytes", float64(*m.MemTotalBytes)-float64(*m.MemAvailableBytes))
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func (e *exposition) addNetwork(proc procfs.FS) {
 			"receive_bytes": d.RxBytes, "receive_errs": d.RxErrors, "receive_drop": d.RxDropped,
 			"transmit_bytes": d.TxBytes, "transmit_errs": d.TxErrors, "transmit_drop": d.TxDropped,
 		} {
-			e.add("node_network_"+metric+"_total", float64(v), "device", name)
+			e.addSample("node_network_"+metric+"_total", float64(v), "device", name)
 		}
 	}
 }
@@ -146,9 +146,9 @@ func (e *exposition) addDisks() {
 	const sector = 512
 	for _, d := range disks {
 		if name := d.DeviceName; d.ReadIOs > 0 && slices.Contains(whole, name) && !HasPrefix(name, "loop", "ram", "zram") {
-			e.add("node_disk_read_bytes_total", float64(d.ReadSectors*sector), "device", name)
-			e.add("node_disk_written_bytes_total", float64(d.WriteSectors*sector), "device", name)
-			e.add("node_disk_io_time_seconds_total", float64(d.IOsTotalTicks)/1000, "device", name)
+			e.addSample("node_disk_read_bytes_total", float64(d.ReadSectors*sector), "device", name)
+			e.addSample("node_disk_written_bytes_total", float64(d.WriteSectors*sector), "device", name)
+			e.addSample("node_disk_io_time_seconds_total", float64(d.IOsTotalTicks)/1000, "device", name)
 		}
 	}
 }

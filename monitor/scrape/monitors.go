@@ -159,14 +159,14 @@ func listIgnoredFields(spec map[string]any) []string {
 	return slices.Sorted(maps.Keys(ignored))
 }
 
-// overreaches reports whether the monitor asks for namespaces that it has no right to.
-func (m *monitor) overreaches() bool {
+// selectsForbiddenNamespaces reports whether the monitor asks for namespaces that it has no right to.
+func (m *monitor) selectsForbiddenNamespaces() bool {
 	isForeign := func(namespace string) bool { return namespace != m.ref.Namespace }
 	return !operator.IsClusterWide(m.ref.Namespace) && (m.NamespaceSelector.Any || slices.ContainsFunc(m.NamespaceSelector.MatchNames, isForeign))
 }
 
-// selects reports whether the monitor is about an object, and may be.
-func (m *monitor) selects(o metav1.Object) bool {
+// selectsObject reports whether the monitor is about an object, and may be.
+func (m *monitor) selectsObject(o metav1.Object) bool {
 	if o.GetNamespace() != m.ref.Namespace && !operator.IsClusterWide(m.ref.Namespace) {
 		return false
 	}

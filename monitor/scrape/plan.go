@@ -62,19 +62,19 @@ func planTargets(pods []*corev1.Pod, monitors []*monitor, services func(namespac
 				break
 			}
 			if m.ref.Kind == "PodMonitor" {
-				if m.selects(pod) {
+				if m.selectsObject(pod) {
 					p.addMonitored(pod, m, nil)
 				}
 				continue
 			}
 			for _, s := range services(pod.Namespace) {
-				if m.selects(s) && len(s.Spec.Selector) > 0 && klabels.SelectorFromValidatedSet(s.Spec.Selector).Matches(klabels.Set(pod.Labels)) {
+				if m.selectsObject(s) && len(s.Spec.Selector) > 0 && klabels.SelectorFromValidatedSet(s.Spec.Selector).Matches(klabels.Set(pod.Labels)) {
 					p.addMonitored(pod, m, s)
 				}
 			}
 		}
 		if p.effort > maxEffort {
-			p.remark(referToPod(pod), "too many endpoints and ports lead to it: the rest is not scraped")
+			p.addRemark(referToPod(pod), "too many endpoints and ports lead to it: the rest is not scraped")
 		}
 	}
 	return p
@@ -90,26 +90,26 @@ func (p *plan) admitMonitors(all []*monitor) (admitted []*monitor) {
 		switch {
 		case m.err != nil:
 			m.setCompiled(false)
-			p.remark(m.ref, "it is not used: "+m.err.Error())
+			p.addRemark(m.ref, "it is not used: "+m.err.Error())
 		case !hasRoom:
-			p.remark(m.ref, "it is not used: its namespace has too many monitors, or too large regular expressions in them")
+			p.addRemark(m.ref, "it is not used: its namespace has too many monitors, or too large regular expressions in them")
 		default:
 			counts[namespace], weights[namespace], admitted = counts[namespace]+1, weights[namespace]+m.weight, append(admitted, m)
-			if m.overreaches() { // whatever is there: an event must not tell of it
-				p.remark(m.ref, "only monitors in kube-system and monitoring may select pods of other namespaces")
+			if m.selectsForbiddenNamespaces() { // whatever is there: an event must not tell of it
+				p.addRemark(m.ref, "only monitors in kube-system and monitoring may select pods of other namespaces")
 			}
 		}
 	}
 	return admitted
 }
 
-// spend reports whether the pod that is being planned is worth so much more effort.
-func (p *plan) spend(effort int) bool {
+// spendEffort reports whether the pod that is being planned is worth so much more effort.
+func (p *plan) spendEffort(effort int) bool {
 	p.effort += effort
 	return p.effort <= maxEffort
 }
 
-func (p *plan) remark(about corev1.ObjectReference, text string) {
+func (p *plan) addRemark(about corev1.ObjectReference, text string) {
 	p.remarks[operator.Remark{About: about, Text: text}] = true
 }
 
@@ -134,16 +134,16 @@ func (p *plan) addAnnotated(pod *corev1.Pod) {
 		ports = findPorts(pod, intstr.Parse(read("port")))
 	}
 	if len(ports) == 0 {
-		p.remark(referToPod(pod), "it is not scraped: name a port in the annotation prometheus.io/port")
+		p.addRemark(referToPod(pod), "it is not scraped: name a port in the annotation prometheus.io/port")
 	}
 	for _, port := range ports {
-		if !p.spend(effortOfTarget) {
+		if !p.spendEffort(effortOfTarget) {
 			return
 		}
 		b := labels.NewBuilder(labels.EmptyLabels())
 		copyLabels(b, "", pod.Labels)
 		if err := p.addTarget(pod, port, &e, b.Set("job", "kubernetes-pods"), target{pool: "kubernetes-pods"}); err != nil {
-			p.remark(referToPod(pod), "it is not scraped: "+err.Error())
+			p.addRemark(referToPod(pod), "it is not scraped: "+err.Error())
 		}
 	}
 }
@@ -155,15 +155,15 @@ func (p *plan) addMonitored(pod *corev1.Pod, m *monitor, s *corev1.Service) {
 		effort += len(s.Spec.Ports)
 	}
 	for _, text := range m.remarks {
-		p.remark(m.ref, text)
+		p.addRemark(m.ref, text)
 	}
 	for i := range m.Endpoints {
 		e := &m.Endpoints[i]
-		if !p.spend(effort) {
+		if !p.spendEffort(effort) {
 			return
 		}
 		for _, port := range e.choosePorts(pod, s) {
-			if !p.spend(effortOfTarget) {
+			if !p.spendEffort(effortOfTarget) {
 				return
 			}
 			b := describePod(pod, port)
@@ -182,7 +182,7 @@ func (p *plan) addMonitored(pod *corev1.Pod, m *monitor, s *corev1.Service) {
 			}
 			pool := fmt.Sprintf("%s/%s/%s/%d", strings.ToLower(m.ref.Kind[:1])+m.ref.Kind[1:], m.ref.Namespace, m.ref.Name, i)
 			if err := p.addTarget(pod, port, e, b, target{pool: pool, maxSeries: m.SampleLimit, version: m.version}); err != nil {
-				p.remark(m.ref, "a pod is not scraped: "+err.Error())
+				p.addRemark(m.ref, "a pod is not scraped: "+err.Error())
 			}
 		}
 	}

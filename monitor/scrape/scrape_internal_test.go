@@ -147,7 +147,7 @@ func newBench(t *testing.T, endpoint string) *bench {
 	for _, planned := range planFor(t, "", "PodMonitor", "shop", "podMetricsEndpoints: [{"+endpoint+"}]").targets {
 		b.loop = &loop{
 			target: planned.target, store: s, quota: &store.Quota{Limit: 1000},
-			read: func(ctx context.Context, w io.Writer) error { return fetch(ctx, b, planned.url, w) },
+			read: func(ctx context.Context, w io.Writer) error { return fetchMetrics(ctx, b, planned.url, w) },
 			warn: func(text string) { b.mu.Lock(); b.warnings = append(b.warnings, text); b.mu.Unlock() },
 		}
 	}

@@ -150,7 +150,7 @@ func (s *Scraper) Run(ctx context.Context) error {
 	}
 	teller, ofPods := operator.Teller{Recorder: s.cfg.Kit.Recorder}, map[string]*loop{}
 	for {
-		p := s.plan()
+		p := s.planTargets()
 		teller.Tell(slices.Collect(maps.Keys(p.remarks)))
 		s.applyPlan(ctx, p, ofPods, &scraping)
 		all := slices.AppendSeq(slices.Clone(own), maps.Values(ofPods))
@@ -167,7 +167,7 @@ func (s *Scraper) Run(ctx context.Context) error {
 	}
 }
 
-func (s *Scraper) plan() plan {
+func (s *Scraper) planTargets() plan {
 	var monitors []*monitor
 	for _, m := range s.monitors {
 		monitors = append(monitors, m.List()...)
@@ -205,7 +205,7 @@ func (s *Scraper) applyPlan(ctx context.Context, p plan, loops map[string]*loop,
 		}
 		loops[key] = &loop{
 			target: t.target, store: s.cfg.Store, quota: quota, reportQuota: s.quotas[namespace].reports, share: s.quotas[namespace].share,
-			read: func(ctx context.Context, w io.Writer) error { return fetch(ctx, s.cfg.Transport, t.url, w) },
+			read: func(ctx context.Context, w io.Writer) error { return fetchMetrics(ctx, s.cfg.Transport, t.url, w) },
 			warn: func(message string) {
 				s.cfg.Kit.Recorder.Eventf(&t.pod, nil, corev1.EventTypeWarning, "SeriesRefused", "Monitor", "%s", message)
 			},

@@ -88,7 +88,7 @@ func (a *answerWriter) Write(p []byte) (int, error) {
 // ReadURL returns the Read of a source that is served by HTTP.
 func ReadURL(url string) func(context.Context, io.Writer) error {
 	transport := &http.Transport{DisableKeepAlives: true, DisableCompression: true}
-	return func(ctx context.Context, w io.Writer) error { return fetch(ctx, transport, url, w) }
+	return func(ctx context.Context, w io.Writer) error { return fetchMetrics(ctx, transport, url, w) }
 }
 
 // ReadGatherer returns the Read of a source that writes the metrics of g that keep wants. Those

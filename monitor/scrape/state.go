@@ -19,7 +19,7 @@ func (s *Scraper) writeState(_ context.Context, w io.Writer) error {
 	e := &exposition{w: w}
 	if node, err := s.nodes.Get(string(s.cfg.Kit.Peer)); err == nil {
 		info := node.Status.NodeInfo
-		e.add("kube_node_info", 1, "kernel_version", info.KernelVersion, "os_image", info.OSImage, "kubelet_version", info.KubeletVersion)
+		e.addSample("kube_node_info", 1, "kernel_version", info.KernelVersion, "os_image", info.OSImage, "kubelet_version", info.KubeletVersion)
 		e.addResources("kube_node_status_capacity", node.Status.Capacity)
 		e.addResources("kube_node_status_allocatable", node.Status.Allocatable)
 	}
@@ -34,10 +34,10 @@ func (e *exposition) addPod(pod *corev1.Pod) {
 		return append(pairs, "namespace", pod.Namespace, "pod", pod.Name, "uid", string(pod.UID))
 	}
 	owner := cmp.Or(metav1.GetControllerOfNoCopy(pod), &metav1.OwnerReference{})
-	e.add("kube_pod_info", 1, with("host_ip", pod.Status.HostIP, "pod_ip", pod.Status.PodIP, "host_network", strconv.FormatBool(pod.Spec.HostNetwork),
+	e.addSample("kube_pod_info", 1, with("host_ip", pod.Status.HostIP, "pod_ip", pod.Status.PodIP, "host_network", strconv.FormatBool(pod.Spec.HostNetwork),
 		"created_by_kind", owner.Kind, "created_by_name", owner.Name)...)
-	e.add("kube_pod_owner", 1, with("owner_kind", owner.Kind, "owner_name", owner.Name)...)
-	e.add("kube_pod_status_phase", 1, with("phase", string(pod.Status.Phase))...)
+	e.addSample("kube_pod_owner", 1, with("owner_kind", owner.Kind, "owner_name", owner.Name)...)
+	e.addSample("kube_pod_status_phase", 1, with("phase", string(pod.Status.Phase))...)
 	if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
 		return
 	}
@@ -45,18 +45,18 @@ func (e *exposition) addPod(pod *corev1.Pod) {
 	if isReady(pod) {
 		ready = 1
 	}
-	e.add("kube_pod_status_ready", ready, with("condition", "true")...)
+	e.addSample("kube_pod_status_ready", ready, with("condition", "true")...)
 	for _, c := range pod.Spec.Containers {
 		e.addResources("kube_pod_container_resource_requests", c.Resources.Requests, with("container", c.Name)...)
 		e.addResources("kube_pod_container_resource_limits", c.Resources.Limits, with("container", c.Name)...)
 	}
 	for _, c := range pod.Status.ContainerStatuses {
-		e.add("kube_pod_container_status_restarts_total", float64(c.RestartCount), with("container", c.Name)...)
+		e.addSample("kube_pod_container_status_restarts_total", float64(c.RestartCount), with("container", c.Name)...)
 		if waiting := c.State.Waiting; waiting != nil {
-			e.add("kube_pod_container_status_waiting_reason", 1, with("container", c.Name, "reason", waiting.Reason)...)
+			e.addSample("kube_pod_container_status_waiting_reason", 1, with("container", c.Name, "reason", waiting.Reason)...)
 		}
 		if ended := c.LastTerminationState.Terminated; ended != nil {
-			e.add("kube_pod_container_status_last_terminated_reason", 1, with("container", c.Name, "reason", ended.Reason)...)
+			e.addSample("kube_pod_container_status_last_terminated_reason", 1, with("container", c.Name, "reason", ended.Reason)...)
 		}
 	}
 }
@@ -70,6 +70,6 @@ func (e *exposition) addResources(metric string, all corev1.ResourceList, pairs 
 		case name == corev1.ResourceMemory || name == corev1.ResourceEphemeralStorage || strings.HasPrefix(string(name), corev1.ResourceHugePagesPrefix):
 			unit = "byte"
 		}
-		e.add(metric, quantity.AsApproximateFloat64(), slices.Concat(pairs, []string{"resource", strutil.SanitizeLabelName(string(name)), "unit", unit})...)
+		e.addSample(metric, quantity.AsApproximateFloat64(), slices.Concat(pairs, []string{"resource", strutil.SanitizeLabelName(string(name)), "unit", unit})...)
 	}
 }

@@ -107,7 +107,7 @@ func (l *loop) run(ctx context.Context) {
 		if now := time.Now().Round(0); now.Sub(planned).Abs() > onSchedule { // by the wall clock
 			planned = now
 		}
-		l.scrape(ctx, planned)
+		l.scrapeTarget(ctx, planned)
 		select {
 		case <-ctx.Done():
 			return
@@ -116,8 +116,8 @@ func (l *loop) run(ctx context.Context) {
 	}
 }
 
-// scrape reads the target once and commits its samples. Of a scrape that fails none counts.
-func (l *loop) scrape(ctx context.Context, at time.Time) {
+// scrapeTarget reads the target once and commits its samples. Of a scrape that fails none counts.
+func (l *loop) scrapeTarget(ctx context.Context, at time.Time) {
 	began := time.Now()
 	l.round++
 	in := &ingester{loop: l, samples: make([]store.Sample, 0, len(l.lines)+8)}
@@ -165,7 +165,7 @@ func (l *loop) readWithin(ctx context.Context, in *ingester) (err error) {
 	if err := l.read(ctx, in); err != nil {
 		return err
 	}
-	return in.finish()
+	return in.parseLastLine()
 }
 
 // endUnseen forgets the lines that this round has not seen, and appends the ends of their series.
@@ -181,8 +181,8 @@ func (l *loop) endUnseen(samples []store.Sample) []store.Sample {
 	return samples
 }
 
-// fetch copies the answer to a GET into w. It follows no redirect and sends no credentials.
-func fetch(ctx context.Context, transport http.RoundTripper, url string, w io.Writer) error {
+// fetchMetrics copies the answer to a GET into w. It follows no redirect and sends no credentials.
+func fetchMetrics(ctx context.Context, transport http.RoundTripper, url string, w io.Writer) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
 		return err

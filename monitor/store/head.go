@@ -45,7 +45,7 @@ func (q *Quota) hasRoom(n int64) bool {
 	return q == nil || q.used.Load()+n <= int64(q.Limit) && q.Parent.hasRoom(n)
 }
 
-func (q *Quota) charge(n int64) {
+func (q *Quota) chargeBytes(n int64) {
 	for ; q != nil; q = q.Parent {
 		q.used.Add(n)
 	}
@@ -102,7 +102,7 @@ func (h *head) insertLocked(s *Series) *Series {
 	if !s.quota.hasRoom(weighLabels(s.labels)) {
 		return nil
 	}
-	s.quota.charge(weighLabels(s.labels))
+	s.quota.chargeBytes(weighLabels(s.labels))
 	h.lastID++
 	s.id, s.firstCommit = h.lastID, 0
 	h.byLabels[s.labels], h.series = s, append(h.series, s)
@@ -167,7 +167,7 @@ func (h *head) truncate() bool {
 		s.chunks = slices.DeleteFunc(s.chunks, func(c headChunk) bool { return c.lastCommit <= h.written })
 		if len(s.chunks) == 0 {
 			s.id = 0
-			s.quota.charge(-weighLabels(s.labels))
+			s.quota.chargeBytes(-weighLabels(s.labels))
 			continue
 		}
 		kept, h.byLabels[s.labels] = append(kept, s), s

@@ -126,7 +126,7 @@ func (s *Store) Commit(t int64, samples []Sample) {
 // that fails is logged and tried again.
 func (s *Store) Run(ctx context.Context) {
 	for failing := false; sleep.For(ctx, maintainEvery) == nil; {
-		wrote, err := s.maintain()
+		wrote, err := s.maintainHeads()
 		if err != nil && !failing {
 			s.cfg.Log.WarnContext(ctx, "metrics are not written to disk, only the newest are kept", "err", err)
 		}
@@ -137,8 +137,8 @@ func (s *Store) Run(ctx context.Context) {
 	}
 }
 
-// maintain frees what the round before has written, and writes the heads that are due.
-func (s *Store) maintain() (wrote bool, err error) {
+// maintainHeads frees what the round before has written, and writes the heads that are due.
+func (s *Store) maintainHeads() (wrote bool, err error) {
 	var errs []error
 	isIdle := s.truncateCopies()
 	s.own.truncate()

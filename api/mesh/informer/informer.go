@@ -65,7 +65,7 @@ type decoder struct {
 func (d decoder) Decode() (watch.EventType, runtime.Object, error) {
 	var e metav1.WatchEvent
 	if err := d.Decoder.Decode(&e); err != nil {
-		return "", nil, err //nolint:wrapcheck // the watch looks for the end of the stream
+		return "", nil, err
 	}
 	out := d.empty.DeepCopyObject()
 	if e.Type == string(watch.Error) {

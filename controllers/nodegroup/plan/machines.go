@@ -162,7 +162,7 @@ func (p *planner) awaitMachine(g *group, m *meshv1.Machine) {
 	case isUsable(node) && (late || node.Labels[GroupLabel] == g.Name):
 		p.setPhase(m, meshv1.MachineReady, "")
 		g.plan.Status.Failures = 0
-		g.tell(g.NodeGroup, false, "MachineReady", "machine %s is ready as node %s", m.Name, m.Node)
+		g.recordEvent(g.NodeGroup, false, "MachineReady", "machine %s is ready as node %s", m.Name, m.Node)
 		return
 	case isUsable(node): // it gets its labels now
 		return
@@ -178,7 +178,7 @@ func (p *planner) awaitMachine(g *group, m *meshv1.Machine) {
 		}
 		return
 	}
-	g.tell(g.NodeGroup, true, "FailedToScaleUpGroup", "machine %s has not come: %s", m.Name, why)
+	g.recordEvent(g.NodeGroup, true, "FailedToScaleUpGroup", "machine %s has not come: %s", m.Name, why)
 	if s := &g.plan.Status; s.BackoffUntil == nil || !p.Now.Before(s.BackoffUntil.Time) {
 		s.BackoffUntil = new(metav1.NewTime(p.timestamp().Add(min(firstBackoff<<min(max(s.Failures, 0), 4), longestBackoff))))
 		s.Failures, g.failure = s.Failures+1, why
@@ -194,7 +194,7 @@ func (p *planner) awaitMachine(g *group, m *meshv1.Machine) {
 	// A node that nobody knows the machine of may be this one's, with a vote in the store.
 	if i := slices.IndexFunc(p.Nodes, func(n *corev1.Node) bool { return !p.claimed[n.Name] && !n.CreationTimestamp.Before(&m.Since) }); i >= 0 {
 		p.setPhase(m, meshv1.MachineUnregistered, "")
-		g.tell(g.NodeGroup, true, "Unregistered", "machine %s is not deleted, for it may be node %s: nodes must have the name of their machine, or its ID as providerID", m.Name, p.Nodes[i].Name)
+		g.recordEvent(g.NodeGroup, true, "Unregistered", "machine %s is not deleted, for it may be node %s: nodes must have the name of their machine, or its ID as providerID", m.Name, p.Nodes[i].Name)
 		return
 	}
 	p.setPhase(m, meshv1.MachineLeaving, why)
@@ -228,7 +228,7 @@ func (p *planner) leaveMesh(g *group, m *meshv1.Machine) {
 
 // keepMachine gives up a machine's removal; the times before the next begin anew.
 func (p *planner) keepMachine(g *group, m *meshv1.Machine, why string) {
-	g.tell(g.NodeGroup, true, "ScaleDownFailed", "machine %s stays: %s", m.Name, why)
+	g.recordEvent(g.NodeGroup, true, "ScaleDownFailed", "machine %s stays: %s", m.Name, why)
 	if isUsable(p.nodes[m.Node]) {
 		p.setPhase(m, meshv1.MachineReady, why)
 	} else {
@@ -242,13 +242,13 @@ func (p *planner) deleteMachine(g *group, m *meshv1.Machine) (gone bool) {
 	result, in := g.Results[m.Name], g.findInstance(m)
 	if result.Err != nil {
 		m.Since, m.Message = p.timestamp(), result.Err.Error()
-		g.tell(g.NodeGroup, true, "ScaleDownFailed", "%s machine %s: %v", result.Verb, m.Name, result.Err)
+		g.recordEvent(g.NodeGroup, true, "ScaleDownFailed", "%s machine %s: %v", result.Verb, m.Name, result.Err)
 	}
 	due := p.Now.Sub(m.Since.Time) >= deleteAgain
 	switch {
 	case g.Busy[m.Name]:
 	case result.Verb == Forget && result.Err == nil:
-		g.tell(g.NodeGroup, false, "MachineDeleted", "machine %s is gone", m.Name)
+		g.recordEvent(g.NodeGroup, false, "MachineDeleted", "machine %s is gone", m.Name)
 		return true
 	case in != nil && due && !in.Deleting:
 		// By way of the mesh: it may have joined late.
@@ -276,7 +276,7 @@ func (p *planner) completeStatus(g *group) {
 	}
 	was := meta.FindStatusCondition(s.Conditions, AbleToScaleUp)
 	if g.Problem != "" && (was == nil || was.Reason != c.Reason) {
-		g.tell(g.NodeGroup, true, c.Reason, "%s", c.Message)
+		g.recordEvent(g.NodeGroup, true, c.Reason, "%s", c.Message)
 	}
 	meta.SetStatusCondition(&s.Conditions, c)
 }
@@ -291,7 +291,7 @@ func (p *planner) findObstacle(g *group) (reason, message string) {
 			return was.Reason, was.Message
 		}
 		return "Backoff", "in backoff after failed scale-up: " + cmp.Or(g.failure, "a machine has not come")
-	case g.room() == 0:
+	case g.countHeadroom() == 0:
 		return "MaxSizeReached", "max node group size reached"
 	case p.findTemplate(g) == nil:
 		return "NoTemplate", "it has no ready node, and spec.template.allocatable does not say how large one is"

@@ -189,8 +189,8 @@ func Decide(c Cluster) Plan {
 	return out
 }
 
-// simulate returns the simulation, which begins as the cluster is.
-func (p *planner) simulate() Simulation {
+// ensureSimulation returns the simulation, which begins as the cluster is.
+func (p *planner) ensureSimulation() Simulation {
 	if p.simulation != nil {
 		return p.simulation
 	}
@@ -225,7 +225,7 @@ func (p *planner) placePod(pod *corev1.Pod, nodes []string) string {
 	return ""
 }
 
-func (g *group) tell(about runtime.Object, warning bool, reason, format string, args ...any) {
+func (g *group) recordEvent(about runtime.Object, warning bool, reason, format string, args ...any) {
 	g.plan.Events = append(g.plan.Events, Event{About: about, Warning: warning, Reason: reason, Message: fmt.Sprintf(format, args...)})
 }
 
@@ -246,8 +246,8 @@ func (g *group) size() int32 {
 
 func (g *group) minSize() int32 { return max(g.Spec.MinSize, g.Min) }
 
-// room returns how many machines may be added. Those that go count until they are gone.
-func (g *group) room() int32 {
+// countHeadroom returns how many machines may be added. Those that go count until they are gone.
+func (g *group) countHeadroom() int32 {
 	most := g.Spec.MaxSize
 	if g.Max > 0 {
 		most = min(most, g.Max)

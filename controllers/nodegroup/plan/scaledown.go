@@ -74,8 +74,8 @@ func (p *planner) scaleDown() {
 
 func (p *planner) beginRemoval(g *group, m *meshv1.Machine, phase meshv1.MachinePhase, why string) {
 	p.setPhase(m, phase, "")
-	g.tell(g.NodeGroup, false, "ScaleDown", "removing node %s, which is %s", m.Node, why)
-	g.tell(p.nodes[m.Node], false, "ScaleDown", "the cluster autoscaler removes the node, which is %s", why)
+	g.recordEvent(g.NodeGroup, false, "ScaleDown", "removing node %s, which is %s", m.Node, why)
+	g.recordEvent(p.nodes[m.Node], false, "ScaleDown", "the cluster autoscaler removes the node, which is %s", why)
 }
 
 // findNeed returns why a machine must stay, "" if it need not; then its pods are elsewhere in
@@ -237,7 +237,7 @@ func findLocalVolume(pod *corev1.Pod) string {
 func (p *planner) movePods(node *corev1.Node) string {
 	moving := p.listMovingPods(node)
 	sortLargestFirst(moving)
-	p.simulate().RemoveNode(node.Name)
+	p.ensureSimulation().RemoveNode(node.Name)
 	var targets []string
 	for _, pod := range moving {
 		unbound := *pod

@@ -54,7 +54,7 @@ func staysWithNode(pod *corev1.Pod) bool {
 func (p *planner) scaleUp() map[*corev1.Pod]string {
 	for _, g := range p.groups {
 		if reason, _ := p.findObstacle(g); (reason == "" || reason == "NoTemplate") && g.size() < g.minSize() {
-			p.addMachines(g, min(g.minSize()-g.size(), g.room()), "its least size")
+			p.addMachines(g, min(g.minSize()-g.size(), g.countHeadroom()), "its least size")
 		}
 	}
 	waiting := p.placeWaitingPods()
@@ -74,7 +74,7 @@ func (p *planner) scaleUp() map[*corev1.Pod]string {
 		o := p.tryGroup(best.group, waiting)
 		p.addMachines(o.group, int32(len(o.nodes)), fmt.Sprintf("%d pod(s) that found no room", len(o.helped)))
 		for _, pod := range o.helped {
-			o.group.tell(pod, false, "TriggeredScaleUp", "pod triggered scale-up: node group %s grows to %d", o.group.Name, o.group.size())
+			o.group.recordEvent(pod, false, "TriggeredScaleUp", "pod triggered scale-up: node group %s grows to %d", o.group.Name, o.group.size())
 		}
 		waiting = slices.DeleteFunc(waiting, func(pod *corev1.Pod) bool { return slices.Contains(o.helped, pod) })
 		left = slices.DeleteFunc(left, func(g *group) bool { return g == o.group })
@@ -103,7 +103,7 @@ func (p *planner) placeWaitingPods() []*corev1.Pod {
 		return nil
 	}
 	waiting = takeInTurns(waiting, maxWaiting)
-	p.simulate()
+	p.ensureSimulation()
 	places := slices.Clone(p.places)
 	for _, g := range p.groups {
 		template := p.findTemplate(g)
@@ -142,15 +142,15 @@ func requestsOf(pod *corev1.Pod) corev1.ResourceList {
 func sortLargestFirst(all []*corev1.Pod) {
 	size := make(map[*corev1.Pod]float64, len(all))
 	for _, pod := range all {
-		size[pod] = weigh(requestsOf(pod))
+		size[pod] = weighResources(requestsOf(pod))
 	}
 	slices.SortFunc(all, func(a, b *corev1.Pod) int {
 		return cmp.Or(cmp.Compare(ptr.Deref(b.Spec.Priority, 0), ptr.Deref(a.Spec.Priority, 0)), cmp.Compare(size[b], size[a]), cmp.Compare(a.UID, b.UID))
 	})
 }
 
-// weigh makes one number of resources: a core counts like 4 GiB, as in most machines.
-func weigh(l corev1.ResourceList) float64 {
+// weighResources makes one number of resources: a core counts like 4 GiB, as in most machines.
+func weighResources(l corev1.ResourceList) float64 {
 	return l.Cpu().AsApproximateFloat64() + l.Memory().AsApproximateFloat64()/(4<<30)
 }
 
@@ -184,7 +184,7 @@ func (p *planner) tryGroup(g *group, waiting []*corev1.Pod) *option {
 			o.refusals[pod] = obstacle
 			continue
 		case len(o.nodes) > 0 && p.placePod(pod, o.nodes) != "":
-		case len(o.nodes) == int(g.room()):
+		case len(o.nodes) == int(g.countHeadroom()):
 			o.refusals[pod] = "max node group size reached"
 			continue
 		default:
@@ -201,9 +201,9 @@ func (p *planner) tryGroup(g *group, waiting []*corev1.Pod) *option {
 			}
 			empty = nil
 			p.simulation.SetPod(pod, node)
-			o.nodes, o.size = append(o.nodes, node), o.size+weigh(template.Status.Allocatable)
+			o.nodes, o.size = append(o.nodes, node), o.size+weighResources(template.Status.Allocatable)
 		}
-		o.helped, o.use = append(o.helped, pod), o.use+weigh(requestsOf(pod))
+		o.helped, o.use = append(o.helped, pod), o.use+weighResources(requestsOf(pod))
 	}
 	if empty != nil {
 		p.dropImaginedNode(empty.Name)
@@ -295,5 +295,5 @@ func (p *planner) addMachines(g *group, n int32, why string) {
 		m := &meshv1.Machine{Name: g.Name + "-" + p.Suffix(), Phase: meshv1.MachineComing, Since: p.timestamp()}
 		g.machines, g.plan.Calls = append(g.machines, m), append(g.plan.Calls, Call{Create, *m})
 	}
-	g.tell(g.NodeGroup, false, "ScaledUpGroup", "%d machine(s) more, %d in all, for %s", n, g.size(), why)
+	g.recordEvent(g.NodeGroup, false, "ScaledUpGroup", "%d machine(s) more, %d in all, for %s", n, g.size(), why)
 }

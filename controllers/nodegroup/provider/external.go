@@ -84,7 +84,7 @@ func (e *external) withSession(f func(*session)) error {
 	return s.err
 }
 
-func (s *session) call(ctx context.Context, method string, request message) (reply message) {
+func (s *session) callMethod(ctx context.Context, method string, request message) (reply message) {
 	if s.err != nil {
 		return nil
 	}
@@ -99,14 +99,14 @@ func (s *session) call(ctx context.Context, method string, request message) (rep
 // List implements Provider.
 func (e *external) List(ctx context.Context) (all plan.Inventory, err error) {
 	err = e.withSession(func(s *session) {
-		s.call(ctx, "Refresh", nil)
-		groups := s.call(ctx, "NodeGroups", nil).all(1)
-		i := slices.IndexFunc(groups, func(g message) bool { return string(g.last(1)) == e.group })
+		s.callMethod(ctx, "Refresh", nil)
+		groups := s.callMethod(ctx, "NodeGroups", nil).readValues(1)
+		i := slices.IndexFunc(groups, func(g message) bool { return string(g.readLastValue(1)) == e.group })
 		if i < 0 {
 			s.err = cmp.Or(s.err, fmt.Errorf("the provider at %s has no group %s", e.address, e.group))
 			return
 		}
-		all.Min, all.Max = groups[i].number(2), groups[i].number(3)
+		all.Min, all.Max = groups[i].readNumber(2), groups[i].readNumber(3)
 		if all.Instances = s.listInstances(ctx); s.err == nil {
 			all.Template = s.fetchTemplate(ctx)
 		}
@@ -115,11 +115,11 @@ func (e *external) List(ctx context.Context) (all plan.Inventory, err error) {
 }
 
 func (s *session) listInstances(ctx context.Context) (all []plan.Instance) {
-	for _, in := range s.call(ctx, "NodeGroupNodes", message{}.withText(1, s.group)).all(1) {
-		state := in.last(2)
-		instance := plan.Instance{ID: string(in.last(1)), Deleting: state.number(1) == instanceDeleting}
-		if failure := state.last(2); len(failure.last(1)) > 0 {
-			instance.Failure = fmt.Sprintf("%.80s: %.320s", failure.last(1), failure.last(2))
+	for _, in := range s.callMethod(ctx, "NodeGroupNodes", message{}.withText(1, s.group)).readValues(1) {
+		state := in.readLastValue(2)
+		instance := plan.Instance{ID: string(in.readLastValue(1)), Deleting: state.readNumber(1) == instanceDeleting}
+		if failure := state.readLastValue(2); len(failure.readLastValue(1)) > 0 {
+			instance.Failure = fmt.Sprintf("%.80s: %.320s", failure.readLastValue(1), failure.readLastValue(2))
 		}
 		if instance.ID != "" {
 			all = append(all, instance)
@@ -130,12 +130,12 @@ func (s *session) listInstances(ctx context.Context) (all []plan.Instance) {
 
 // fetchTemplate returns nil if the server has none, which it need not.
 func (s *session) fetchTemplate(ctx context.Context) *corev1.Node {
-	reply := s.call(ctx, "NodeGroupTemplateNodeInfo", message{}.withText(1, s.group))
+	reply := s.callMethod(ctx, "NodeGroupTemplateNodeInfo", message{}.withText(1, s.group))
 	if code := status.Code(s.err); code != codes.Unavailable && code != codes.DeadlineExceeded {
 		s.err = nil
 	}
 	for _, field := range []int{2, 1} { // nodeBytes; before 1.35 nodeInfo, which has the same bytes
-		if raw, node := reply.last(field), (&corev1.Node{}); len(raw) > 0 && node.Unmarshal(raw) == nil {
+		if raw, node := reply.readLastValue(field), (&corev1.Node{}); len(raw) > 0 && node.Unmarshal(raw) == nil {
 			return node
 		}
 	}
@@ -145,7 +145,7 @@ func (s *session) fetchTemplate(ctx context.Context) *corev1.Node {
 // Create implements Provider. The protocol has no place for a name or a token.
 func (e *external) Create(ctx context.Context, _ string, _ Invite) error {
 	return e.withSession(func(s *session) {
-		s.call(ctx, "NodeGroupIncreaseSize", message{}.withNumber(1, 1).withText(2, e.group))
+		s.callMethod(ctx, "NodeGroupIncreaseSize", message{}.withNumber(1, 1).withText(2, e.group))
 	})
 }
 
@@ -154,13 +154,13 @@ func (e *external) Delete(ctx context.Context, m meshv1.Machine, awaited int) er
 	return e.withSession(func(s *session) {
 		if m.ID != "" {
 			node := message{}.withText(1, m.ID).withText(2, cmp.Or(m.Node, m.ID))
-			s.call(ctx, "NodeGroupDeleteNodes", message{}.withText(1, string(node)).withText(2, e.group))
+			s.callMethod(ctx, "NodeGroupDeleteNodes", message{}.withText(1, string(node)).withText(2, e.group))
 			return
 		}
-		s.call(ctx, "Refresh", nil)
+		s.callMethod(ctx, "Refresh", nil)
 		there := slices.DeleteFunc(s.listInstances(ctx), func(in plan.Instance) bool { return in.Deleting })
-		if target := s.call(ctx, "NodeGroupTargetSize", message{}.withText(1, e.group)).number(1); int(target) > len(there)+awaited {
-			s.call(ctx, "NodeGroupDecreaseTargetSize", message{}.withNumber(1, -1).withText(2, e.group))
+		if target := s.callMethod(ctx, "NodeGroupTargetSize", message{}.withText(1, e.group)).readNumber(1); int(target) > len(there)+awaited {
+			s.callMethod(ctx, "NodeGroupDecreaseTargetSize", message{}.withNumber(1, -1).withText(2, e.group))
 		}
 	})
 }

@@ -19,8 +19,8 @@ func (m message) withNumber(field protowire.Number, n int32) message {
 	return protowire.AppendVarint(protowire.AppendTag(m, field, protowire.VarintType), uint64(n))
 }
 
-// scan calls f with each field and its encoded value, up to the first that is malformed.
-func (m message) scan(f func(field int, t protowire.Type, value []byte)) error {
+// scanFields calls f with each field and its encoded value, up to the first that is malformed.
+func (m message) scanFields(f func(field int, t protowire.Type, value []byte)) error {
 	for len(m) > 0 {
 		field, t, n := protowire.ConsumeField(m)
 		if n < 0 {
@@ -33,9 +33,9 @@ func (m message) scan(f func(field int, t protowire.Type, value []byte)) error {
 	return nil
 }
 
-// all returns the values of a field that has strings or messages.
-func (m message) all(field int) (values []message) {
-	_ = m.scan(func(at int, t protowire.Type, value []byte) { // what is malformed is missing
+// readValues returns the values of a field that has strings or messages.
+func (m message) readValues(field int) (values []message) {
+	_ = m.scanFields(func(at int, t protowire.Type, value []byte) { // what is malformed is missing
 		if at == field && t == protowire.BytesType {
 			v, _ := protowire.ConsumeBytes(value)
 			values = append(values, v)
@@ -44,17 +44,17 @@ func (m message) all(field int) (values []message) {
 	return values
 }
 
-// last returns the value of a field that has one string or message, empty if it is not set.
-func (m message) last(field int) message {
-	if all := m.all(field); len(all) > 0 {
+// readLastValue returns the value of a field that has one string or message, empty if it is not set.
+func (m message) readLastValue(field int) message {
+	if all := m.readValues(field); len(all) > 0 {
 		return all[len(all)-1]
 	}
 	return nil
 }
 
-// number returns the value of an int32 or an enum.
-func (m message) number(field int) (n int32) {
-	_ = m.scan(func(at int, t protowire.Type, value []byte) { // as above
+// readNumber returns the value of an int32 or an enum.
+func (m message) readNumber(field int) (n int32) {
+	_ = m.scanFields(func(at int, t protowire.Type, value []byte) { // as above
 		if at == field && t == protowire.VarintType {
 			v, _ := protowire.ConsumeVarint(value)
 			n = int32(v)
@@ -75,5 +75,5 @@ func (wireCodec) Marshal(v any) ([]byte, error) { return *v.(*message), nil }
 // Unmarshal implements encoding.Codec. Half a list of machines is an error.
 func (wireCodec) Unmarshal(data []byte, v any) error {
 	*v.(*message) = bytes.Clone(data)
-	return message(data).scan(func(int, protowire.Type, []byte) {})
+	return message(data).scanFields(func(int, protowire.Type, []byte) {})
 }
