@@ -12,7 +12,7 @@ import (
 func TestLinksBetweenDocumentsLeadSomewhere(t *testing.T) {
 	documents := map[string]string{}
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.Name() == "node_modules" {
+		if err == nil && (d.Name() == "node_modules" || path == "build") { // others' documents
 			return fs.SkipDir
 		}
 		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".md") {
