@@ -13,7 +13,6 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"skein.dev/skein/api/sleep"
-	"skein.dev/skein/kubelet/cgroup"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/lifecycle"
 	"skein.dev/skein/kubelet/probe"
@@ -148,11 +147,7 @@ func (w *podWorker) ensureCgroup(pod *corev1.Pod, n spec.Node) error {
 	if err := w.k.ensureQOSCgroups(pod); err != nil {
 		return err
 	}
-	r := spec.PodResources(pod)
-	return w.k.cgroups.Ensure(spec.CgroupParent(n.CgroupRoot, pod), cgroup.Limits{
-		CPUShares: r.CpuShares, CPUPeriod: r.CpuPeriod, CPUQuota: r.CpuQuota, MemoryBytes: r.MemoryLimitInBytes,
-		Pids: w.k.podMaxPIDs(),
-	})
+	return w.k.cgroups.Ensure(spec.CgroupParent(n.CgroupRoot, pod), w.k.makePodLimits(pod, spec.PodResources(pod)))
 }
 
 // cleanUpPod removes what the node keeps for the pod outside the runtime:

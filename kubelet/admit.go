@@ -1,6 +1,9 @@
 package kubelet
 
 import (
+	"cmp"
+	"context"
+
 	corev1 "k8s.io/api/core/v1"
 
 	"skein.dev/skein/kubelet/admission"
@@ -9,7 +12,7 @@ import (
 
 // admitPod returns why this node rejects the pod, or nil; an admitted pod takes
 // its resources from then on.
-func (k *Kubelet) admitPod(w *podWorker) *lifecycle.Rejection {
+func (k *Kubelet) admitPod(ctx context.Context, w *podWorker) *lifecycle.Rejection {
 	k.admitMu.Lock() // one pod at a time: each sees what the one before left
 	defer k.admitMu.Unlock()
 	pod, admitted := w.allocatedPod()
@@ -17,6 +20,10 @@ func (k *Kubelet) admitPod(w *podWorker) *lifecycle.Rejection {
 		return nil
 	}
 	if rejected := admission.Check(pod, k.admissionNodeFor(w)); rejected != nil {
+		return rejected
+	}
+	k.releaseOrphanedPins()
+	if rejected := k.aligner.Admit(ctx, pod); rejected != nil {
 		return rejected
 	}
 	w.markAdmitted()
@@ -33,7 +40,7 @@ func (k *Kubelet) admitResize(w *podWorker, pod *corev1.Pod) *corev1.Pod {
 	}
 	if admitted {
 		k.admitMu.Lock()
-		pending := admission.CheckResize(pod, k.admissionNodeFor(w))
+		pending := cmp.Or(k.pinned.CheckResize(before, pod), admission.CheckResize(pod, k.admissionNodeFor(w)))
 		k.admitMu.Unlock()
 		if pending != nil {
 			w.deferResize(pending)

@@ -91,8 +91,7 @@ type Config struct {
 	// been removed are added again.
 	Labels map[string]string
 	Taints []corev1.Taint
-	// Reserved is subtracted from the capacity.
-	Reserved corev1.ResourceList
+	ResourceConfig
 	// HostPorts receives the host ports of running pods; nil if the network
 	// plugin opens them.
 	HostPorts *lb.Feed

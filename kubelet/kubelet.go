@@ -21,8 +21,10 @@ import (
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/csi"
 	"skein.dev/skein/kubelet/images"
+	"skein.dev/skein/kubelet/pinning"
 	"skein.dev/skein/kubelet/podstatus"
 	"skein.dev/skein/kubelet/spec"
+	"skein.dev/skein/kubelet/topology"
 	"skein.dev/skein/kubelet/userns"
 	"skein.dev/skein/kubelet/volume"
 )
@@ -55,6 +57,10 @@ type Kubelet struct {
 	memoryCapacity int64
 
 	admitMu sync.Mutex // held while one pod is admitted
+
+	aligner           *topology.Aligner // gives an admitted pod its CPUs, memory and devices
+	pinned            *pinning.Pool
+	sharedCPUsChanged chan struct{}
 
 	workers *podWorkers
 }
@@ -101,6 +107,9 @@ func New(cfg Config) (*Kubelet, error) {
 		return nil, err
 	}
 	k.node.evictions = k.evictions
+	if err := k.divideMachine(); err != nil {
+		return nil, err
+	}
 	core := cfg.Kit.Informers.Core().V1()
 	k.podLister, k.serviceLister = core.Pods().Lister(), core.Services().Lister()
 	k.node.lister = core.Nodes().Lister()
@@ -195,6 +204,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	events, state := make(chan types.UID), make(chan bool)
 	wg.Go(func() { k.streamRuntimeEvents(ctx, events, state) })
 	wg.Go(func() { k.watchRuntime(ctx, events, state) })
+	wg.Go(func() { k.followSharedCPUs(ctx) })
 	wg.Go(func() { k.rotateLogs(ctx) })
 	wg.Go(func() { k.followClock(ctx) })
 	wg.Go(func() { k.evictions.enforceDiskLimits(ctx) })
@@ -250,6 +260,9 @@ func (k *Kubelet) prepareNode(ctx context.Context) error {
 	}
 	if err := k.images.Load(); err != nil {
 		k.log.WarnContext(ctx, "image pull records not read, all images are free for every pod", "err", err)
+	}
+	if err := k.pinned.Load(); err != nil {
+		k.log.WarnContext(ctx, "pods lose the cpus or memory that they had of their own", "err", err)
 	}
 	return k.ensureQOSCgroups(nil)
 }

@@ -118,33 +118,26 @@ func diskSize(root string) int64 {
 	}
 }
 
+// listCapacity returns what the machine has of each resource.
+func (m machineInfo) listCapacity() corev1.ResourceList {
+	return corev1.ResourceList{
+		corev1.ResourceCPU:              *resource.NewQuantity(m.cpus, resource.DecimalSI),
+		corev1.ResourceMemory:           newBytes(m.memory),
+		corev1.ResourceEphemeralStorage: newBytes(m.disk),
+	}
+}
+
 // nodeCapacity returns the Node's capacity.
 func (n *nodeSyncer) nodeCapacity() corev1.ResourceList {
-	bin := func(v int64) resource.Quantity { return *resource.NewQuantity(v, resource.BinarySI) }
-	return corev1.ResourceList{
-		corev1.ResourceCPU:              *resource.NewQuantity(n.machine.cpus, resource.DecimalSI),
-		corev1.ResourceMemory:           bin(n.machine.memory),
-		corev1.ResourceEphemeralStorage: bin(n.machine.disk),
-		corev1.ResourcePods:             *resource.NewQuantity(int64(n.cfg.MaxPods), resource.DecimalSI),
-	}
+	out := n.machine.listCapacity()
+	out[corev1.ResourcePods] = *resource.NewQuantity(int64(n.cfg.MaxPods), resource.DecimalSI)
+	return out
 }
 
 // nodeAllocatable returns the capacity without the reserved resources: what all
 // pods together may request.
 func (n *nodeSyncer) nodeAllocatable() corev1.ResourceList {
-	out := n.nodeCapacity()
-	for name, r := range n.cfg.Reserved {
-		q, ok := out[name]
-		if !ok {
-			continue
-		}
-		q.Sub(r)
-		if q.Sign() < 0 {
-			q.Set(0)
-		}
-		out[name] = q
-	}
-	return out
+	return subtractReserved(n.nodeCapacity(), n.reserved.sumAll())
 }
 
 // nodeAPIPort returns the port of the node API, 0 if it is not served.

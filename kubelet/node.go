@@ -34,6 +34,7 @@ type nodeSyncer struct {
 	lister        listers.NodeLister
 	syncRequested chan struct{}
 	machine       machineInfo
+	reserved      reservation
 	evictions     *evictionManager
 	volumesInUse  func() ([]corev1.UniqueVolumeName, error)
 

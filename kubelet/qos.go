@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/resource"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"skein.dev/skein/kubelet/cgroup"
 	"skein.dev/skein/kubelet/spec"
@@ -65,6 +66,18 @@ func qosCgroups(peer string, allocatable, burstable, tasks int64) []qosCgroup {
 		out = append(out, qosCgroup{peer, cgroup.Limits{CPUShares: spec.Shares(allocatable) + peerShares}})
 	}
 	return out
+}
+
+// makePodLimits returns the limits of the pod's cgroup, for these resources.
+func (k *Kubelet) makePodLimits(pod *corev1.Pod, r *runtimeapi.LinuxContainerResources) cgroup.Limits {
+	l := cgroup.Limits{
+		CPUShares: r.CpuShares, CPUPeriod: r.CpuPeriod, CPUQuota: r.CpuQuota, MemoryBytes: r.MemoryLimitInBytes,
+		Pids: k.podMaxPIDs(),
+	}
+	if k.hasOwnCPUs(pod.UID) {
+		l.CPUQuota = 0
+	}
+	return l
 }
 
 // podMaxPIDs returns the maximum number of processes and threads of one pod; 0

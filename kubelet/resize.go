@@ -6,7 +6,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"skein.dev/skein/kubelet/cgroup"
 	"skein.dev/skein/kubelet/lifecycle"
 	"skein.dev/skein/kubelet/spec"
 )
@@ -59,7 +58,7 @@ func (w *podWorker) actuateResize(ctx context.Context, pod *corev1.Pod, a lifecy
 		return err
 	}
 	r := spec.ContainerResources(pod, spec.Container(pod, a.Name), n.Memory, n.Unified)
-	if r.CpuQuota == 0 {
+	if r.CpuQuota == 0 || len(w.k.pinned.FindAssignment(pod.UID, a.Name).CPUs) > 0 {
 		r.CpuQuota = -1 // no quota; zero would keep the old one
 	}
 	if _, err := w.k.runtime.UpdateContainerResources(ctx, &runtimeapi.UpdateContainerResourcesRequest{ContainerId: a.ID, Linux: r}); err != nil {
@@ -79,7 +78,5 @@ func (w *podWorker) widenPodCgroup(pod *corev1.Pod, n spec.Node) error {
 		return nil
 	}
 	defer w.k.metrics.measureCgroups("update")()
-	return w.k.cgroups.Ensure(spec.CgroupParent(n.CgroupRoot, pod), cgroup.Limits{
-		CPUShares: r.CpuShares, CPUPeriod: r.CpuPeriod, CPUQuota: r.CpuQuota, MemoryBytes: r.MemoryLimitInBytes,
-	})
+	return w.k.cgroups.Ensure(spec.CgroupParent(n.CgroupRoot, pod), w.k.makePodLimits(pod, r))
 }

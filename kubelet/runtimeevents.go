@@ -50,6 +50,7 @@ func (k *Kubelet) watchRuntime(ctx context.Context, events <-chan types.UID, sta
 			last = held
 			if k.cfg.Kit.ReplicaVerified() { // an outdated replica may not know a pod that exists
 				k.endOrphans(ctx, held)
+				k.releaseOrphanedPins()
 				select {
 				case removing <- struct{}{}:
 					removal.Go(func() {

@@ -53,6 +53,7 @@ func (w *podWorker) startContainer(ctx context.Context, pod *corev1.Pod, a lifec
 	if err != nil {
 		return refresh, fail(lifecycle.ReasonConfigError, "Failed", prefixStartError(err))
 	}
+	w.k.pinContainer(pod.UID, c.Name, cfg.Linux.Resources)
 	if err := w.preparePod(ctx, pod, n); err != nil {
 		return refresh, fail(lifecycle.ReasonCreateError, "Failed", prefixStartError(err))
 	}
@@ -339,6 +340,7 @@ func prefixStartError(err error) error {
 // recordStart notes that the container runs: with its resources, its log and an event.
 func (w *podWorker) recordStart(ctx context.Context, pod *corev1.Pod, name, id, log string) {
 	w.markActuated(pod, name)
+	w.k.requestSharedCPUsUpdate() // they may have changed since it was created
 	w.linkLog(ctx, pod, name, id, log)
 	w.recordEvent(corev1.EventTypeNormal, "Started", "Starting", "Container started", name)
 }

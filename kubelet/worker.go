@@ -51,14 +51,14 @@ type podWorker struct {
 	wg            sync.WaitGroup
 
 	// The following fields belong to the loop and need no lock.
-	cancelActions     context.CancelFunc // cancels the running list of actions; nil if none runs
-	startingPod       bool               // that list creates a sandbox or containers
-	refreshVolumesAt  time.Time          // zero: only when an object changes
-	retryAt           time.Time          // when to sync again after a failed action
-	adopted           bool               // the first sync has been done
-	reportedWaiting   map[string]string  // waiting reason by container, as of the last event
-	rejectionReported bool               // the rejection's event has been recorded
-	firstSeen         time.Time          // zero once the pod runs, and if it has been started before
+	cancelActions    context.CancelFunc   // cancels the running list of actions; nil if none runs
+	startingPod      bool                 // that list creates a sandbox or containers
+	refreshVolumesAt time.Time            // zero: only when an object changes
+	retryAt          time.Time            // when to sync again after a failed action
+	adopted          bool                 // the first sync has been done
+	reportedWaiting  map[string]string    // waiting reason by container, as of the last event
+	rejection        *lifecycle.Rejection // why the node has not admitted the pod
+	firstSeen        time.Time            // zero once the pod runs, and if it has been started before
 
 	mu                sync.Mutex // guards the fields below
 	pod               *corev1.Pod
@@ -274,11 +274,13 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 	}
 	w.syncProbes(ctx, pod, sandboxes, containers)
 	in := w.makeMachineInput(pod, gone, sandboxes, containers)
-	if r := in.Rejected; r != nil && !w.rejectionReported {
-		w.rejectionReported = true
-		w.recordEvent(corev1.EventTypeWarning, r.Reason, "Admitting", r.Message, "")
+	if in.Rejected = w.checkAdmission(ctx, in); ctx.Err() != nil {
+		return time.Time{}, false // a provider that was interrupted has not rejected the pod
 	}
 	plan := w.machine.Plan(in, now)
+	if plan.Stopped { // before the status shows it, and the scheduler sends another pod
+		w.k.aligner.Release(w.uid)
+	}
 	if plan.Status.Phase == corev1.PodRunning && !w.firstSeen.IsZero() {
 		w.k.metrics.podStart.Observe(now.Sub(w.firstSeen).Seconds())
 		w.firstSeen = time.Time{}
@@ -339,8 +341,7 @@ func (w *podWorker) newProbes(spread bool) *probe.Set {
 	})
 }
 
-// makeMachineInput collects everything that the state machine decides from. A pod of
-// which the runtime has nothing yet passes admission here.
+// makeMachineInput collects everything that the state machine decides from, but admission.
 func (w *podWorker) makeMachineInput(pod *corev1.Pod, gone bool, sandboxes []lifecycle.Sandbox, containers []lifecycle.Container) lifecycle.Input {
 	in := lifecycle.Input{
 		Pod: pod, Sandboxes: sandboxes, Containers: containers, Probes: w.probes.Results(), Gone: gone,
@@ -355,12 +356,23 @@ func (w *podWorker) makeMachineInput(pod *corev1.Pod, gone bool, sandboxes []lif
 		// away the pod may have been replaced on another node.
 		in.HoldSandbox = "it must not run twice, and the cluster has not confirmed it yet"
 	}
-	if len(sandboxes) > 0 || len(containers) > 0 || gone || pod.DeletionTimestamp != nil {
-		w.markAdmitted() // by an earlier kubelet: running containers are never rejected
-	} else {
-		in.Rejected = w.k.admitPod(w)
-	}
 	return in
+}
+
+// checkAdmission returns why the node rejects the pod, or nil. A pod of which the runtime has
+// nothing yet passes admission here, once: a rejection is final.
+func (w *podWorker) checkAdmission(ctx context.Context, in lifecycle.Input) *lifecycle.Rejection {
+	if len(in.Sandboxes) > 0 || len(in.Containers) > 0 || in.Gone || in.Pod.DeletionTimestamp != nil {
+		w.markAdmitted() // by an earlier kubelet: running containers are never rejected
+		return nil
+	}
+	if w.rejection != nil {
+		return w.rejection
+	}
+	if w.rejection = w.k.admitPod(ctx, w); w.rejection != nil && ctx.Err() == nil {
+		w.recordEvent(corev1.EventTypeWarning, w.rejection.Reason, "Admitting", w.rejection.Message, "")
+	}
+	return w.rejection
 }
 
 // isControlledByKind reports whether the pod's controller is of that kind.
