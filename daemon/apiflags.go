@@ -142,6 +142,9 @@ func (c *APIConfig) serverTLS() *tls.Config {
 // CheckFiles says what is wrong with the files that the API server is given, before anything is
 // made or started.
 func (c *Config) CheckFiles(ctx context.Context) error {
+	if err := c.checkKubeletFiles(); err != nil {
+		return err
+	}
 	return c.apiFiles().CheckFiles(ctx)
 }
 

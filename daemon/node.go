@@ -209,10 +209,14 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 	if err != nil {
 		return err
 	}
+	given, err := n.loadKubeletSettings(ctx)
+	if err != nil {
+		return err
+	}
 	n.fencing = n.makePodFencing(kit)
 	c := kubelet.Config{
 		AllowStart:   n.fencing.AllowStart,
-		EvictionHard: evict, ImageHigh: n.ImageHigh, PodMaxPIDs: n.PodMaxPIDs, SeccompDefault: n.SeccompDefault,
+		EvictionHard: evict, Settings: given,
 		Kit: kit, NodeIPs: n.Addresses, CRIEndpoint: n.engine.Endpoint(),
 		RootDir: n.agentDirs.kubelet, LogDir: n.agentDirs.logs, LogLinksDir: n.agentDirs.links, KeepLogs: n.keepLogs,
 		CgroupRoot: n.CgroupParent, ClusterDNS: n.record.Settings.dnsAddresses(), ClusterDomain: n.ClusterDomain,

@@ -37,7 +37,7 @@ func Advise(ctx context.Context, c Config) []string {
 	if !c.APIOnly() {
 		m.datapath, _ = network.ChooseDatapath(c.ProxyMode) // the daemon will say why not
 	}
-	return adviseMachine(c, m)
+	return append(adviseMachine(c, m), c.adviseKubeletConfig()...)
 }
 
 // ProbeEngine returns why the container engine of another program does not answer, if c

@@ -46,7 +46,7 @@ func (w *podWorker) runAction(ctx context.Context, pod *corev1.Pod, a lifecycle.
 		r.refreshVolumesAt, r.failure = w.startContainer(ctx, pod, a)
 		return r
 	}
-	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, w.k.cfg.actionTimeout())
 	defer cancel()
 	var err error
 	switch a.Op {
@@ -147,7 +147,7 @@ func (w *podWorker) ensureCgroup(pod *corev1.Pod, n spec.Node) error {
 	if err := w.k.ensureQOSCgroups(pod); err != nil {
 		return err
 	}
-	return w.k.cgroups.Ensure(spec.CgroupParent(n.CgroupRoot, pod), w.k.makePodLimits(pod, spec.PodResources(pod)))
+	return w.k.cgroups.Ensure(spec.CgroupParent(n.CgroupRoot, pod), w.k.makePodLimits(pod, n.Tuning.Apply(spec.PodResources(pod))))
 }
 
 // cleanUpPod removes what the node keeps for the pod outside the runtime:

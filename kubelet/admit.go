@@ -55,6 +55,7 @@ func (k *Kubelet) admitResize(w *podWorker, pod *corev1.Pod) *corev1.Pod {
 // holds admitMu.
 func (k *Kubelet) admissionNodeFor(w *podWorker) admission.Node {
 	n := admission.Node{Allocatable: k.node.nodeAllocatable(), Pressure: k.evictions.nodeConditions()}
+	n.UnsafeSysctls = k.cfg.Settings.AllowedUnsafeSysctls
 	if node, err := k.node.lister.Get(k.cfg.NodeName); err == nil {
 		n.Object = node
 	}

@@ -22,8 +22,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"skein.dev/skein/api/component"
+	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/images"
-	"skein.dev/skein/kubelet/pressure"
 	"skein.dev/skein/network/lb"
 )
 
@@ -59,8 +59,6 @@ type Config struct {
 	ClusterDNS []netip.Addr
 	// ClusterDomain is cluster.local by default.
 	ClusterDomain string
-	// ResolvConf is the node's own file; /etc/resolv.conf.
-	ResolvConf string
 	// PodCIDRs go into the Node's spec when it is registered.
 	PodCIDRs []netip.Prefix
 	// Listen is the node API's address, ":10250" by default. "-" for none.
@@ -83,14 +81,14 @@ type Config struct {
 	ImagePeers images.Peers
 	// Metrics are served by the node API beside the kubelet's own.
 	Metrics []prometheus.Collector
-	// MaxPods is 110 by default.
-	MaxPods int
+	// Settings are the fields of KubeletConfiguration that package configfile calls
+	// honoured, as it has checked them. The others are only shown at /configz.
+	Settings configfile.Settings
 	// Version is the kubeletVersion that the Node shows.
 	Version string
-	// Labels and Taints are set when the Node is registered. Labels that have
-	// been removed are added again.
+	// Labels are set when the Node is registered, and again when they have been
+	// removed.
 	Labels map[string]string
-	Taints []corev1.Taint
 	ResourceConfig
 	// HostPorts receives the host ports of running pods; nil if the network
 	// plugin opens them.
@@ -101,16 +99,6 @@ type Config struct {
 	// EvictionHard are the thresholds below which pods are evicted, as in
 	// KubeletConfiguration; nil means upstream's defaults.
 	EvictionHard map[string]string
-	// PodMaxPIDs is the maximum number of processes and threads of a pod; 0
-	// means a quarter of the machine's own maximum, -1 no limit.
-	PodMaxPIDs int64
-	// SeccompDefault gives containers that ask for no seccomp profile the
-	// runtime's default one.
-	SeccompDefault bool
-	// ImageHigh is the disk usage in percent above which unused images are
-	// removed (upstream: imageGCHighThresholdPercent); 85 by default, 100 keeps
-	// all.
-	ImageHigh int
 	// AllowStart returns when a container of the pod may start here, and fails while it may
 	// not: the pod must not run twice, and may run elsewhere. Nil: all may start at once.
 	AllowStart func(context.Context, *corev1.Pod) error
@@ -145,17 +133,12 @@ func (c *Config) validateAndDefault() error {
 	setDefault(&c.LogDir, "/var/log/pods")
 	setDefault(&c.CgroupRoot, "/")
 	setDefault(&c.ClusterDomain, DefaultClusterDomain)
-	setDefault(&c.ResolvConf, "/etc/resolv.conf")
 	setDefault(&c.Listen, ":10250")
 	if c.Listen != "-" && c.TLS == nil {
 		return errors.New("kubelet: the node API needs a TLS configuration")
 	}
-	if c.ImageHigh == 0 {
-		c.ImageHigh = pressure.High
-	}
-	if c.MaxPods == 0 {
-		c.MaxPods = 110
-	}
+	c.Settings = *c.Settings.DeepCopy()
+	configfile.SetDefaults(&c.Settings)
 	if c.Relist == 0 {
 		c.Relist = 30 * time.Second
 	}

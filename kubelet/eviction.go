@@ -3,6 +3,7 @@ package kubelet
 import (
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"slices"
 	"strconv"
@@ -161,13 +162,16 @@ func (r *evictionManager) collectImageGarbage(ctx context.Context, now time.Time
 	if err := r.k.images.Forget(now, there); err != nil {
 		r.k.log.WarnContext(ctx, "image pull records not written", "err", err)
 	}
+	ctx, cancelRemoval := context.WithTimeout(ctx, time.Minute)
+	defer cancelRemoval()
+	if r.removeUnusedImages(ctx, r.images.Expired(all, now), now, math.MaxInt64) > 0 {
+		return // the next collection sees what is left
+	}
 	disk := r.readSignals()[pressure.ImageDisk]
-	need := pressure.BytesToFree(disk, int64(r.k.cfg.ImageHigh))
+	need := r.images.Policy.BytesToFree(disk)
 	if need <= 0 {
 		return
 	}
-	ctx, cancelRemoval := context.WithTimeout(ctx, time.Minute)
-	defer cancelRemoval()
 	if freed := r.removeUnusedImages(ctx, all, now, need); freed < need {
 		r.recordNodeEvent(nodestatus.Event{Type: corev1.EventTypeWarning, Reason: "FreeDiskSpaceFailed", Message: fmt.Sprintf(
 			"Insufficient free disk space on the node's image filesystem (%d%% of %d bytes used). Failed to free sufficient space by deleting unused images (freed %d bytes).",

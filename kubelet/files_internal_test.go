@@ -52,23 +52,25 @@ func logging(t *testing.T) (c *cri.Client, id, log string) {
 	return c, made.ContainerId, filepath.Join(dir, "0.log")
 }
 
+var limits = logLimits{bytes: 1 << 20, files: 3}
+
 func TestALogIsRotatedAtItsLimitAndTheOldestGo(t *testing.T) {
 	c, id, log := logging(t)
-	if err := rotateIfLarge(t.Context(), c, log, id); err != nil {
+	if err := limits.rotateIfLarge(t.Context(), c, log, id); err != nil {
 		t.Fatal(err)
 	}
 	if old, _ := filepath.Glob(log + ".*"); len(old) != 0 {
 		t.Errorf("a small log was rotated: %v", old)
 	}
 	var names []string
-	for range logMaxFiles + 2 {
-		if err := os.Truncate(log, logMaxBytes); err != nil { // a hole takes no disk
+	for range limits.files + 2 {
+		if err := os.Truncate(log, limits.bytes); err != nil { // a hole takes no disk
 			t.Fatal(err)
 		}
-		if err := rotateIfLarge(t.Context(), c, log, id); err != nil {
+		if err := limits.rotateIfLarge(t.Context(), c, log, id); err != nil {
 			t.Fatal(err)
 		}
-		if info, err := os.Stat(log); err != nil || info.Size() >= logMaxBytes {
+		if info, err := os.Stat(log); err != nil || info.Size() >= limits.bytes {
 			t.Fatalf("the runtime has no new log: %v, %v", info, err)
 		}
 		old, _ := filepath.Glob(log + ".*")
@@ -76,14 +78,14 @@ func TestALogIsRotatedAtItsLimitAndTheOldestGo(t *testing.T) {
 		time.Sleep(2 * time.Millisecond) // names have milliseconds
 	}
 	old, _ := filepath.Glob(log + ".*")
-	if want := names[len(names)-(logMaxFiles-1):]; !slices.Equal(old, want) {
+	if want := names[len(names)-(limits.files-1):]; !slices.Equal(old, want) {
 		t.Errorf("old logs are %v, want the last ones %v", old, want)
 	}
 }
 
 func TestALogThatCannotBeReopenedKeepsItsName(t *testing.T) {
 	c, id, log := logging(t)
-	if err := rotateLog(t.Context(), c, log, "unknown", logMaxFiles); err == nil || !strings.Contains(err.Error(), "reopen") {
+	if err := rotateLog(t.Context(), c, log, "unknown", limits.files); err == nil || !strings.Contains(err.Error(), "reopen") {
 		t.Errorf("got %v", err)
 	}
 	if b, err := os.ReadFile(log); err != nil || len(b) == 0 {
@@ -93,7 +95,7 @@ func TestALogThatCannotBeReopenedKeepsItsName(t *testing.T) {
 	if err := os.Rename(log, log+".20261101-120000.000"); err != nil {
 		t.Fatal(err)
 	}
-	if err := rotateIfLarge(t.Context(), c, log, id); err != nil {
+	if err := limits.rotateIfLarge(t.Context(), c, log, id); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(log); err != nil {

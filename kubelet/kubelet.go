@@ -81,6 +81,7 @@ func New(cfg Config) (*Kubelet, error) {
 	k := &Kubelet{cfg: cfg, log: cfg.Kit.Log, metrics: newKubeletMetrics()}
 	k.workers = &podWorkers{k: k, byUID: map[types.UID]*podWorker{}}
 	k.runtime = cri.New(cfg.CRIEndpoint, cfg.NodeName)
+	k.runtime.RequestTimeout = cfg.Settings.RuntimeRequestTimeout.Duration
 	k.objects = &objectReader{client: cfg.Kit.Client}
 	k.node = newNodeSyncer(&k.cfg, k.runtime)
 	k.certificates = newCertificateClient(&k.cfg, k.workers.syncPodsWithTrustBundles)
@@ -102,11 +103,11 @@ func New(cfg Config) (*Kubelet, error) {
 	}
 	k.volumeMeter = &volumeMeter{k: k, pods: map[types.UID]*volumeFigures{}}
 	k.users = userns.New(k.volumes.PodDir)
-	k.images = images.New(k.runtime, k.objects, cfg.ImagePeers, filepath.Join(cfg.RootDir, "images.json"))
+	k.images = k.newPuller()
 	if k.evictions, err = newEvictionManager(k); err != nil {
 		return nil, err
 	}
-	k.node.evictions = k.evictions
+	k.node.evictions, k.evictions.images.Policy = k.evictions, cfg.imageCollection()
 	if err := k.divideMachine(); err != nil {
 		return nil, err
 	}
@@ -272,7 +273,7 @@ func (k *Kubelet) specNode() spec.Node {
 	return spec.Node{
 		Name: k.cfg.NodeName, Resolver: k.resolver, CgroupRoot: k.cfg.CgroupRoot, Unified: k.cgroups.Unified(),
 		Memory: k.memoryCapacity, LogDir: k.cfg.LogDir, SeccompRoot: filepath.Join(k.cfg.RootDir, "seccomp"),
-		SeccompDefault: k.cfg.SeccompDefault,
+		SeccompDefault: isTrue(k.cfg.Settings.SeccompDefault), Sysctls: k.cfg.Settings.DefaultPodSysctls, Tuning: k.cfg.limitTuning(),
 	}
 }
 
@@ -284,7 +285,7 @@ const systemdResolvConf = "/run/systemd/resolve/resolv.conf"
 // readResolvConf returns the node's resolver configuration. It is read for each
 // pod, because the file changes with the machine's networks.
 func (k *Kubelet) readResolvConf() (*runtimeapi.DNSConfig, error) {
-	host, err := spec.ReadResolvConf(k.cfg.ResolvConf)
+	host, err := spec.ReadResolvConf(*k.cfg.Settings.ResolverConfig)
 	if err != nil || !spec.OnlyLoopback(host) {
 		return host, err
 	}

@@ -130,7 +130,7 @@ func (m machineInfo) listCapacity() corev1.ResourceList {
 // nodeCapacity returns the Node's capacity.
 func (n *nodeSyncer) nodeCapacity() corev1.ResourceList {
 	out := n.machine.listCapacity()
-	out[corev1.ResourcePods] = *resource.NewQuantity(int64(n.cfg.MaxPods), resource.DecimalSI)
+	out[corev1.ResourcePods] = *resource.NewQuantity(n.cfg.maxPods(n.machine.cpus), resource.DecimalSI)
 	return out
 }
 
@@ -153,12 +153,8 @@ func (c *Config) nodeAPIPort() int32 {
 	return int32(n)
 }
 
-// maxImages is the number of images that a Node's status lists (upstream:
-// nodeStatusMaxImages).
-const maxImages = 50
-
-// listImages returns the node's images, the largest first.
-func listImages(ctx context.Context, c *cri.Client) ([]corev1.ContainerImage, error) {
+// listImages returns so many of the node's images, the largest first; all if most is -1.
+func listImages(ctx context.Context, c *cri.Client, most int) ([]corev1.ContainerImage, error) {
 	r, err := c.Images.ListImages(ctx, &runtimeapi.ListImagesRequest{})
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
@@ -174,5 +170,8 @@ func listImages(ctx context.Context, c *cri.Client) ([]corev1.ContainerImage, er
 	slices.SortFunc(out, func(a, b corev1.ContainerImage) int {
 		return cmp.Or(cmp.Compare(b.SizeBytes, a.SizeBytes), slices.Compare(a.Names, b.Names))
 	})
-	return out[:min(len(out), maxImages)], nil
+	if most >= 0 {
+		out = out[:min(len(out), most)]
+	}
+	return out, nil
 }

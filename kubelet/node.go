@@ -185,7 +185,7 @@ func (n *nodeSyncer) checkRuntime(ctx context.Context) (answers bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkWait)
 	defer cancel()
-	if images, err := listImages(ctx, n.runtime); err == nil {
+	if images, err := listImages(ctx, n.runtime, int(*n.cfg.Settings.NodeStatusMaxImages)); err == nil {
 		n.mu.Lock()
 		n.images, n.imagesReadAt = images, time.Now()
 		n.mu.Unlock()
@@ -249,13 +249,13 @@ func (n *nodeSyncer) syncNode(ctx context.Context) error {
 
 // newNode returns the Node object for the registration.
 func (n *nodeSyncer) newNode() *corev1.Node {
-	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.cfg.NodeName}, Spec: corev1.NodeSpec{Taints: n.cfg.Taints}}
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.cfg.NodeName}, Spec: corev1.NodeSpec{Taints: n.cfg.Settings.RegisterWithTaints}}
 	n.setLabelsAndCIDRs(node)
 	return node
 }
 
-// setLabelsAndCIDRs adds missing labels and pod CIDRs, and reports whether it
-// changed anything.
+// setLabelsAndCIDRs adds missing labels, pod CIDRs and the provider's id, and
+// reports whether it changed anything.
 func (n *nodeSyncer) setLabelsAndCIDRs(node *corev1.Node) bool {
 	want := maps.Clone(n.cfg.Labels)
 	if want == nil {
@@ -273,6 +273,9 @@ func (n *nodeSyncer) setLabelsAndCIDRs(node *corev1.Node) bool {
 			node.Labels[k] = v
 			changed = true
 		}
+	}
+	if id := n.cfg.Settings.ProviderID; node.Spec.ProviderID == "" && id != "" {
+		node.Spec.ProviderID, changed = id, true
 	}
 	if node.Spec.PodCIDR == "" && len(n.cfg.PodCIDRs) > 0 {
 		node.Spec.PodCIDR, node.Spec.PodCIDRs = n.cfg.PodCIDRs[0].String(), nil

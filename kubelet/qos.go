@@ -83,8 +83,8 @@ func (k *Kubelet) makePodLimits(pod *corev1.Pod, r *runtimeapi.LinuxContainerRes
 // podMaxPIDs returns the maximum number of processes and threads of one pod; 0
 // means no limit.
 func (k *Kubelet) podMaxPIDs() int64 {
-	if k.cfg.PodMaxPIDs != 0 {
-		return max(k.cfg.PodMaxPIDs, 0)
+	if limit := k.cfg.Settings.PodPidsLimit; limit != nil {
+		return max(*limit, 0)
 	}
 	return k.node.machine.tasks / 4
 }

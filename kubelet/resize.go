@@ -57,7 +57,7 @@ func (w *podWorker) actuateResize(ctx context.Context, pod *corev1.Pod, a lifecy
 	if err := w.widenPodCgroup(pod, n); err != nil {
 		return err
 	}
-	r := spec.ContainerResources(pod, spec.Container(pod, a.Name), n.Memory, n.Unified)
+	r := n.Tuning.Apply(spec.ContainerResources(pod, spec.Container(pod, a.Name), n.Memory, n.Unified))
 	if r.CpuQuota == 0 || len(w.k.pinned.FindAssignment(pod.UID, a.Name).CPUs) > 0 {
 		r.CpuQuota = -1 // no quota; zero would keep the old one
 	}
@@ -77,6 +77,7 @@ func (w *podWorker) widenPodCgroup(pod *corev1.Pod, n spec.Node) error {
 	if r == nil {
 		return nil
 	}
+	r = n.Tuning.Apply(r)
 	defer w.k.metrics.measureCgroups("update")()
 	return w.k.cgroups.Ensure(spec.CgroupParent(n.CgroupRoot, pod), w.k.makePodLimits(pod, r))
 }

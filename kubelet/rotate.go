@@ -18,17 +18,16 @@ import (
 	"skein.dev/skein/kubelet/lifecycle"
 )
 
-// The limits of container logs are upstream's defaults (containerLogMaxSize,
-// containerLogMaxFiles).
-const (
-	logMaxBytes = 10 << 20
-	logMaxFiles = 5
-	logPeriod   = 10 * time.Second
-)
+// logLimits are the size at which a container's log is rotated, and how many files of
+// it there may be.
+type logLimits struct {
+	bytes int64
+	files int
+}
 
 // rotateLogs rotates the logs of running containers until ctx ends.
 func (k *Kubelet) rotateLogs(ctx context.Context) {
-	tick := time.NewTicker(logPeriod)
+	limits, tick := k.cfg.logLimits(), time.NewTicker(k.cfg.Settings.ContainerLogMonitorInterval.Duration)
 	defer tick.Stop()
 	for {
 		select {
@@ -37,7 +36,7 @@ func (k *Kubelet) rotateLogs(ctx context.Context) {
 		case <-tick.C:
 		}
 		for path, id := range k.runningContainerLogs() {
-			if err := rotateIfLarge(ctx, k.runtime, path, id); err != nil {
+			if err := limits.rotateIfLarge(ctx, k.runtime, path, id); err != nil {
 				k.log.WarnContext(ctx, "container log not rotated", "path", path, "err", err)
 			}
 		}
@@ -51,7 +50,7 @@ func (k *Kubelet) rotateLogs(ctx context.Context) {
 // missing, an earlier kubelet ended between renaming it and telling the
 // runtime, which then still writes to the renamed file; so the runtime is told
 // now.
-func rotateIfLarge(ctx context.Context, r *cri.Client, path, id string) error {
+func (l logLimits) rotateIfLarge(ctx context.Context, r *cri.Client, path, id string) error {
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
@@ -61,10 +60,10 @@ func rotateIfLarge(ctx context.Context, r *cri.Client, path, id string) error {
 		return nil
 	case err != nil:
 		return fmt.Errorf("look at log: %w", err)
-	case info.Size() < logMaxBytes:
+	case info.Size() < l.bytes:
 		return nil
 	}
-	return rotateLog(ctx, r, path, id, logMaxFiles)
+	return rotateLog(ctx, r, path, id, l.files)
 }
 
 // runningContainerLogs returns the log files of running containers with the containers'

@@ -10,6 +10,7 @@ import (
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"skein.dev/skein/api/metrics"
+	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/lifecycle"
 	"skein.dev/skein/kubelet/server"
 )
@@ -64,8 +65,12 @@ func (n nodePods) VolumeStats(ctx context.Context) map[types.UID][]stats.VolumeS
 
 // serveNodeAPI serves the node API until ctx ends.
 func (k *Kubelet) serveNodeAPI(ctx context.Context) error {
+	serving := k.cfg.TLS.Clone()
+	if err := configfile.RestrictTLS(serving, &k.cfg.Settings); err != nil {
+		return err
+	}
 	s, err := server.New(server.Config{
-		Listen: k.cfg.Listen, TLS: k.cfg.TLS, Authorize: k.cfg.Authorize, Limit: k.cfg.Limit, Runtime: k.runtime,
+		Listen: k.cfg.Listen, TLS: serving, Authorize: k.cfg.Authorize, Limit: k.cfg.Limit, Runtime: k.runtime,
 		Pods: nodePods{k}, Metrics: k.cfg.Kit.Metrics, Kubelet: append(k.allMetrics(), k.cfg.Metrics...), Probes: metrics.Group{probeCount{k}},
 		Cgroups: k.cgroups, CgroupRoot: k.cfg.CgroupRoot, NodeName: k.cfg.NodeName, RootDir: k.cfg.RootDir, ImportImages: k.cfg.ImportImages, TakeImage: k.cfg.TakeImage, Log: k.log,
 		History: k.cfg.History,

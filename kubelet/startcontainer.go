@@ -62,7 +62,7 @@ func (w *podWorker) startContainer(ctx context.Context, pod *corev1.Pod, a lifec
 	}
 	// From here on a cancelled start gets a little time to finish. Cut short, it
 	// would leave a container that looks as if it had failed by itself.
-	callCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), actionTimeout)
+	callCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.k.cfg.actionTimeout())
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(startFinishTimeout, cancel) })()
 	// CRI wants the sandbox's configuration again, but uses only its names, cgroup

@@ -346,6 +346,7 @@ func (w *podWorker) makeMachineInput(pod *corev1.Pod, gone bool, sandboxes []lif
 	in := lifecycle.Input{
 		Pod: pod, Sandboxes: sandboxes, Containers: containers, Probes: w.probes.Results(), Gone: gone,
 		PostStartRunning: w.runningPostStartHooks(), Busy: w.cancelActions != nil, Runtime: w.k.node.runtimeName(), HostIPs: w.k.cfg.hostIPs(),
+		MaxRestartDelay: w.k.cfg.maxRestartDelay(),
 	}
 	w.mu.Lock()
 	in.Evicted = w.evicted

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/component-helpers/node/util/sysctl"
 	"k8s.io/component-helpers/resource"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
@@ -30,6 +31,8 @@ type Node struct {
 	Pressure []corev1.NodeConditionType
 	// Pods are the admitted pods, whose resources and ports are taken.
 	Pods []*corev1.Pod
+	// UnsafeSysctls may be set beside the safe ones; a name may end in "*".
+	UnsafeSysctls []string
 }
 
 // Check returns why the node rejects the pod, or nil.
@@ -90,27 +93,29 @@ func safeSysctls() []string {
 		"kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net.ipv4.tcp_syncookies", "net.ipv4.ping_group_range",
 		"net.ipv4.ip_unprivileged_port_start", "net.ipv4.ip_local_reserved_ports", "net.ipv4.tcp_keepalive_time",
 		"net.ipv4.tcp_fin_timeout", "net.ipv4.tcp_keepalive_intvl", "net.ipv4.tcp_keepalive_probes", "net.ipv4.tcp_rmem",
-		"net.ipv4.tcp_wmem",
+		"net.ipv4.tcp_wmem", "net.ipv4.tcp_slow_start_after_idle", "net.ipv4.tcp_notsent_lowat",
 	}
 }
 
 // refuseSysctls rejects sysctls that would change the machine and not only the
 // pod.
-func refuseSysctls(pod *corev1.Pod, _ Node) (reason, message string) {
+func refuseSysctls(pod *corev1.Pod, n Node) (reason, message string) {
 	const forbidden = "SysctlForbidden"
 	sc := pod.Spec.SecurityContext
 	if sc == nil {
 		return "", ""
 	}
 	for _, s := range sc.Sysctls {
-		name := strings.ReplaceAll(s.Name, "/", ".")
+		namespace, name, _ := sysctl.GetNamespace(s.Name)
+		allowed := slices.ContainsFunc(append(safeSysctls(), n.UnsafeSysctls...), func(pattern string) bool {
+			_, start, open := sysctl.GetNamespace(pattern)
+			return name == start || open && strings.HasPrefix(name, start)
+		})
 		switch {
-		case !slices.Contains(safeSysctls(), name):
+		case !allowed || namespace == sysctl.UnknownNamespace:
 			return forbidden, fmt.Sprintf("forbidden sysctl: %q not allowlisted", s.Name)
-		case strings.HasPrefix(name, "net.") && pod.Spec.HostNetwork:
-			return forbidden, fmt.Sprintf("forbidden sysctl: %q not allowed with host net enabled", s.Name)
-		case strings.HasPrefix(name, "kernel.shm") && pod.Spec.HostIPC:
-			return forbidden, fmt.Sprintf("forbidden sysctl: %q not allowed with host ipc enabled", s.Name)
+		case spec.SharesSysctl(pod, name):
+			return forbidden, fmt.Sprintf("forbidden sysctl: %q not allowed with host %s enabled", s.Name, strings.ToLower(string(namespace)))
 		}
 	}
 	return "", ""

@@ -54,6 +54,8 @@ type Client struct {
 	exits  exitCache
 
 	metrics *callMetrics
+	// RequestTimeout bounds calls; 0: nothing does. It is set before Open.
+	RequestTimeout time.Duration
 }
 
 // New returns a closed client. path is the runtime's unix socket, with or
@@ -67,7 +69,7 @@ func New(path, node string) *Client {
 func (c *Client) Open() error {
 	conn, err := grpc.NewClient("unix:"+strings.TrimPrefix(c.path, "unix://"),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithUnaryInterceptor(c.metrics.countCall),
+		grpc.WithChainUnaryInterceptor(c.metrics.countCall, c.limitCall),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MaxMessage)),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 3 * time.Second},

@@ -15,16 +15,18 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+	"k8s.io/kubelet/config/v1beta1"
 )
 
 // imageAccess records with which credentials images were pulled. A registry
 // hands a private image only to some users, but once it is on the node the
 // runtime gives it to every pod. So a pod may use it without asking the
-// registry only if it has a credential that has opened it before. Images that
-// the kubelet did not pull are free for all pods, which upstream calls
-// NeverVerifyPreloadedImages.
+// registry only if it has a credential that has opened it before. Whether that
+// also holds for images that the kubelet did not pull is the policy's decision.
 type imageAccess struct {
-	path string
+	path      string
+	policy    v1beta1.ImagePullCredentialsVerificationPolicy
+	allowlist []string
 
 	mu     sync.Mutex // guards the fields below
 	record accessRecord
@@ -179,8 +181,10 @@ func (a *imageAccess) allowsUse(name, id string, bring func() []registryCredenti
 	}
 	a.mu.Unlock()
 	switch {
+	case a.policy == v1beta1.NeverVerify:
+		return true
 	case img == nil:
-		return !pulling
+		return !pulling && a.allowsPreloaded(name)
 	case r == nil:
 		return false
 	case r.Everybody:
@@ -194,6 +198,19 @@ func (a *imageAccess) allowsUse(name, id string, bring func() []registryCredenti
 		}
 	}
 	return false
+}
+
+// allowsPreloaded reports whether an image that the kubelet did not pull is free for all pods.
+func (a *imageAccess) allowsPreloaded(name string) bool {
+	if a.policy != v1beta1.NeverVerifyAllowlistedImages {
+		return a.policy != v1beta1.AlwaysVerify
+	}
+	return slices.ContainsFunc(a.allowlist, func(pattern string) bool {
+		if above, open := strings.CutSuffix(pattern, "/*"); open {
+			return strings.HasPrefix(name, above+"/")
+		}
+		return pattern == repositoryOf(name)
+	})
 }
 
 // forgetRemoved drops the records of images that were not on the node at that

@@ -15,16 +15,34 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+	"k8s.io/kubelet/config/v1beta1"
 
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/lifecycle"
 	"skein.dev/skein/kubelet/spec"
 )
 
-// maxParallelPulls bounds the image pulls that the node does at the same time.
-const maxParallelPulls = 5
+// Config of a [Puller].
+type Config struct {
+	Runtime *cri.Client
+	Secrets Secrets
+	// Peers may be nil.
+	Peers Peers
+	// RecordFile keeps with which credentials images were pulled.
+	RecordFile string
+	// MaxParallel bounds the pulls that run at the same time; 0 means one.
+	MaxParallel int
+	// QPS bounds the pulls that begin in a second, after the first Burst; 0 means no
+	// bound. A pull waits for its turn.
+	QPS, Burst int
+	// Verification says for which images on the node a pod needs credentials, and Allowlist
+	// has the exceptions of NeverVerifyAllowlistedImages. "" is NeverVerifyPreloadedImages.
+	Verification v1beta1.ImagePullCredentialsVerificationPolicy
+	Allowlist    []string
+}
 
 // Puller pulls images according to their pull policies.
 type Puller struct {
@@ -33,6 +51,7 @@ type Puller struct {
 	peers   Peers
 	access  *imageAccess
 	slots   chan struct{}
+	turns   *rate.Limiter
 }
 
 // Secrets reads image pull secrets.
@@ -60,9 +79,17 @@ type Copies interface {
 	Prefetch(ctx context.Context, auth *runtimeapi.AuthConfig) (release func())
 }
 
-// New returns a puller that keeps its records in the file at path. peers may be nil.
-func New(r *cri.Client, s Secrets, peers Peers, path string) *Puller {
-	return &Puller{runtime: r, secrets: s, peers: peers, access: &imageAccess{path: path}, slots: make(chan struct{}, maxParallelPulls)}
+// New returns a puller. Load must be called before it is used.
+func New(cfg Config) *Puller {
+	p := &Puller{
+		runtime: cfg.Runtime, secrets: cfg.Secrets, peers: cfg.Peers, slots: make(chan struct{}, max(cfg.MaxParallel, 1)),
+		access: &imageAccess{path: cfg.RecordFile, policy: cfg.Verification, allowlist: cfg.Allowlist},
+		turns:  rate.NewLimiter(rate.Inf, 0),
+	}
+	if cfg.QPS > 0 {
+		p.turns = rate.NewLimiter(rate.Limit(cfg.QPS), max(cfg.Burst, 1))
+	}
+	return p
 }
 
 // Load reads the records of an earlier kubelet. After an error the puller works
@@ -173,6 +200,9 @@ func (p *Puller) pullImage(ctx context.Context, ref string, bring []registryCred
 		defer func() { <-p.slots }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
+	}
+	if err := p.turns.Wait(ctx); err != nil {
+		return nil, err
 	}
 	if err := p.access.beginPull(ref); err != nil {
 		return nil, err

@@ -58,7 +58,7 @@ func TestWhoGetsAnImage(t *testing.T) {
 		}
 		t.Cleanup(func() { _ = client.Close() })
 		start := func() *images.Puller {
-			p := images.New(client, known, nil, filepath.Join(dir, "images.json"))
+			p := images.New(images.Config{Runtime: client, Secrets: known, RecordFile: filepath.Join(dir, "images.json")})
 			if err := p.Load(); err != nil {
 				t.Fatal(err)
 			}

@@ -1,6 +1,9 @@
 package lifecycle
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // The back-off of crashing containers and failing pulls, as the Kubernetes
 // documentation of pod lifecycle gives it.
@@ -27,12 +30,12 @@ func (b backoff) nextBackoff(now time.Time, forget time.Duration) backoff {
 }
 
 // restartTime returns when a container that exited at finished may start again.
-// The first restart has no delay.
-func (b backoff) restartTime(finished, now time.Time) time.Time {
+// The first restart has no delay, and none a longer one than most, unless that is 0.
+func (b backoff) restartTime(finished, now time.Time, most time.Duration) time.Time {
 	if b.delay == 0 || finished.Sub(b.since) > backoffForget || now.Sub(b.since) > backoffForget {
 		return finished
 	}
-	return finished.Add(b.delay)
+	return finished.Add(min(b.delay, cmp.Or(most, backoffMax)))
 }
 
 // restoredBackoff returns the back-off of a container that was found running or

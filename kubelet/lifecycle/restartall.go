@@ -42,7 +42,7 @@ func (v *planner) planRestartAll() bool {
 		v.machine.restartingAll = v.machine.restartingAll && !v.allCreated()
 		return false
 	}
-	if until := v.machine.crashBackoff[cause.Name].restartTime(cause.FinishedAt, v.now); v.now.Before(until) {
+	if until := v.machine.crashBackoff[cause.Name].restartTime(cause.FinishedAt, v.now, v.in.MaxRestartDelay); v.now.Before(until) {
 		v.wakeAt(until)
 		return true
 	}

@@ -194,7 +194,7 @@ func (v *planner) planContainer(s *corev1.Container, sidecar bool) {
 	case !v.isInNewestSandbox(c) && v.isInit(s.Name):
 		v.planStart(s, c.Attempt+1) // a new sandbox runs its init containers again
 	case sidecar || shouldRestart(v.pod, s, c):
-		until := v.machine.crashBackoff[s.Name].restartTime(c.FinishedAt, v.now)
+		until := v.machine.crashBackoff[s.Name].restartTime(c.FinishedAt, v.now, v.in.MaxRestartDelay)
 		if !v.isInNewestSandbox(c) {
 			until = v.now
 		}

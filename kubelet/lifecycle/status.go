@@ -218,7 +218,7 @@ func (v *planner) showCrashLoopBackOff(st *corev1.ContainerStatus, s *corev1.Con
 		return
 	}
 	w := v.machine.failedSteps[s.Name]
-	until := v.machine.crashBackoff[s.Name].restartTime(c.FinishedAt, v.now)
+	until := v.machine.crashBackoff[s.Name].restartTime(c.FinishedAt, v.now, v.in.MaxRestartDelay)
 	// The runtime keeps a container that it could not start, as an exited one.
 	// RunContainerError is shown first, and CrashLoopBackOff while the next
 	// attempt waits.

@@ -102,6 +102,8 @@ type Input struct {
 	Rejected *Rejection
 	// Evicted is why the node has evicted the pod; nil if it has not.
 	Evicted *Rejection
+	// MaxRestartDelay is the longest back-off of a crashing container; 0 means five minutes.
+	MaxRestartDelay time.Duration
 	// Runtime is the runtime's name, the prefix of container ids in the API.
 	Runtime string
 	// HostIPs are the node's addresses.

@@ -132,28 +132,42 @@ func TestANodeUnderPressureRefusesPods(t *testing.T) {
 	}
 }
 
+var usual = pressure.ImagePolicy{High: 85, Low: 80, MinAge: 2 * time.Minute}
+
+func TestImagesExpireAfterTheirLastUse(t *testing.T) {
+	m := pressure.Images{Policy: pressure.ImagePolicy{MaxAge: time.Hour}}
+	now := time.Date(2026, 11, 1, 12, 0, 0, 0, time.UTC)
+	all := []pressure.Image{{ID: "pinned", Pinned: true}, {ID: "lately", InUse: true}, {ID: "never"}}
+	m.Record(all, now)
+	m.Record(all, now.Add(time.Minute))
+	all[1].InUse = false
+	if got := m.Expired(all, now.Add(time.Hour+time.Second)); len(got) != 1 || got[0].ID != "never" {
+		t.Errorf("got %v", got)
+	}
+}
+
 func TestTheLongestUnusedImageGoesFirst(t *testing.T) {
-	var m pressure.Images
+	m := pressure.Images{Policy: usual}
 	now := time.Date(2026, 11, 1, 12, 0, 0, 0, time.UTC)
 	all := []pressure.Image{{ID: "pinned", Pinned: true}, {ID: "used", InUse: true}, {ID: "lately", InUse: true}, {ID: "never"}}
 	m.Record(all, now)
 	all[2].InUse = false
 	all = append(all, pressure.Image{ID: "new"})
-	m.Record(all, now.Add(pressure.MinAge))
+	m.Record(all, now.Add(usual.MinAge))
 	var got []string
-	for _, i := range m.Unused(all, now.Add(pressure.MinAge)) {
+	for _, i := range m.Unused(all, now.Add(usual.MinAge)) {
 		got = append(got, i.ID)
 	}
 	if !slices.Equal(got, []string{"never", "lately"}) {
 		t.Errorf("got %v", got)
 	}
-	if n := pressure.BytesToFree(pressure.Sample{Available: 16, Capacity: 100}, pressure.High); n != 0 {
+	if n := usual.BytesToFree(pressure.Sample{Available: 16, Capacity: 100}); n != 0 {
 		t.Errorf("84 %% used: %d to free", n)
 	}
-	if n := pressure.BytesToFree(pressure.Sample{Available: 10, Capacity: 100}, 100); n != 0 {
+	if n := (pressure.ImagePolicy{High: 100}).BytesToFree(pressure.Sample{Available: 10, Capacity: 100}); n != 0 {
 		t.Errorf("with a high mark of 100: %d bytes in excess", n)
 	}
-	if n := pressure.BytesToFree(pressure.Sample{Available: 10, Capacity: 100}, pressure.High); n != 10 {
+	if n := usual.BytesToFree(pressure.Sample{Available: 10, Capacity: 100}); n != 10 {
 		t.Errorf("90 %% used: %d to free, want 10", n)
 	}
 }

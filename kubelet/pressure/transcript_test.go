@@ -39,7 +39,7 @@ func TestANodeUnderPressure(t *testing.T) {
 		}
 		now := time.Date(2026, 11, 1, 12, 0, 0, 0, time.UTC)
 		var m pressure.Monitor
-		var seen pressure.Images
+		seen := pressure.Images{Policy: usual}
 		have := map[pressure.Signal]pressure.Sample{}
 		var pods []pressure.Usage
 		var all []pressure.Image
@@ -89,7 +89,7 @@ func TestANodeUnderPressure(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				need := pressure.BytesToFree(pressure.Sample{Available: 1000 - 10*percent, Capacity: 1000}, pressure.High)
+				need := usual.BytesToFree(pressure.Sample{Available: 1000 - 10*percent, Capacity: 1000})
 				fmt.Fprintf(out, "%d bytes to free, in this order:", need)
 				for _, i := range seen.Unused(all, now) {
 					fmt.Fprintf(out, " %s", i.ID)

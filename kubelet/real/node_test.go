@@ -40,6 +40,7 @@ import (
 	"skein.dev/skein/engine"
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/kubelet"
+	"skein.dev/skein/kubelet/configfile"
 )
 
 const (
@@ -208,7 +209,7 @@ func (n *node) start() {
 		RootDir: filepath.Join(n.dir, "kubelet"), LogDir: filepath.Join(n.dir, "logs"), CgroupRoot: n.cgroup,
 		ClusterDNS: []netip.Addr{netip.MustParseAddr("10.96.0.10")}, Listen: "-", Version: "v1.37.2",
 		// Whatever else fills this machine's disk is not the tests' matter.
-		EvictionHard: map[string]string{"memory.available": "100Mi"}, ImageHigh: 100,
+		EvictionHard: map[string]string{"memory.available": "100Mi"}, Settings: configfile.Settings{ImageGCHighThresholdPercent: new(int32(100))},
 	}
 	if n.config != nil {
 		n.config(&cfg)

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/component-helpers/node/util/sysctl"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"skein.dev/skein/kubelet/cri"
@@ -24,6 +25,9 @@ type Node struct {
 	// SeccompDefault gives containers without a seccomp profile the runtime's
 	// default one.
 	SeccompDefault bool
+	// Sysctls are set in all pods that can have them, unless a pod has its own value.
+	Sysctls map[string]string
+	Tuning  Tuning
 	// FirstID is the machine's id of the pod's root user if the pod has a user
 	// namespace, otherwise 0.
 	FirstID uint32
@@ -88,7 +92,7 @@ func linuxSandbox(pod *corev1.Pod, n Node) *runtimeapi.LinuxPodSandboxConfig {
 	}
 	out := &runtimeapi.LinuxPodSandboxConfig{
 		CgroupParent: CgroupParent(n.CgroupRoot, pod), SecurityContext: sc,
-		Sysctls: map[string]string{}, Resources: PodResources(pod),
+		Sysctls: defaultSysctls(pod, n), Resources: n.Tuning.Apply(PodResources(pod)),
 	}
 	// A pod without a profile must also start if the runtime was built without
 	// seccomp, so the sandbox gets none either.
@@ -106,7 +110,7 @@ func linuxSandbox(pod *corev1.Pod, n Node) *runtimeapi.LinuxPodSandboxConfig {
 	}
 	sc.SupplementalGroups = supplementalGroups(p)
 	for _, s := range p.Sysctls {
-		out.Sysctls[s.Name] = s.Value
+		out.Sysctls[sysctl.NormalizeName(s.Name)] = s.Value
 	}
 	return out
 }

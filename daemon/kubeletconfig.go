@@ -1,0 +1,112 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/kubelet/configfile"
+)
+
+// lastKubeletConfigFile in the data directory is the kubelet's configuration as it was
+// when it last made sense.
+const lastKubeletConfigFile = "kubelet-config.json"
+
+// ownKubeletSettings returns the kubelet's settings that flags and the mesh decide, and
+// no file can change. A flag that has its default says nothing: a peer keeps the values
+// of its flags, not which of them were given.
+func (c Config) ownKubeletSettings() configfile.Settings {
+	s := configfile.Settings{
+		Port: int32(c.NodePort), ClusterDomain: c.ClusterDomain, CgroupRoot: c.CgroupParent, ContainerRuntimeEndpoint: c.RuntimeEndpoint,
+	}
+	for _, a := range (settings{ServiceCIDRs: c.ServiceCIDRs}).dnsAddresses() {
+		s.ClusterDNS = append(s.ClusterDNS, a.String())
+	}
+	if c.ImageHigh != DefaultConfig().ImageHigh {
+		s.ImageGCHighThresholdPercent = new(int32(c.ImageHigh))
+	}
+	if c.PodMaxPIDs != 0 {
+		s.PodPidsLimit = &c.PodMaxPIDs
+	}
+	if c.SeccompDefault {
+		s.SeccompDefault = new(true)
+	}
+	return s
+}
+
+// kubeletConfig is the kubelet's configuration, as it was read and what becomes of it.
+type kubeletConfig struct {
+	document configfile.Document
+	settings configfile.Settings
+	ignored  []configfile.Ignored
+}
+
+// readKubeletConfig reads a file and its drop-ins, and lets the peer's own settings outrank them.
+func (c Config) readKubeletConfig(file, dropIns string) (k kubeletConfig, err error) {
+	if k.document, err = configfile.Read(file, dropIns); err == nil {
+		k.settings, k.ignored, err = k.document.Resolve(c.ownKubeletSettings())
+	}
+	if err != nil {
+		return k, hint.Add(fmt.Errorf("kubelet-config: %w", err), "mend the file; it is upstream's KubeletConfiguration")
+	}
+	return k, nil
+}
+
+// checkKubeletFiles returns what is wrong with the files that configure the kubelet.
+func (c Config) checkKubeletFiles() error {
+	_, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir)
+	return err
+}
+
+// adviseKubeletConfig returns a line for each setting of the kubelet that is not honoured.
+func (c Config) adviseKubeletConfig() []string {
+	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // CheckFiles has refused a bad one
+	var out []string
+	for _, i := range k.ignored {
+		out = append(out, "kubelet-config: "+i.String())
+	}
+	return out
+}
+
+// loadKubeletSettings returns the settings for the kubelet of a daemon that starts. If the
+// files have been spoilt since the last start, that start's settings hold: the guard
+// restarts a daemon unasked, and the mesh must not lose a voter to a typing error.
+func (n *node) loadKubeletSettings(ctx context.Context) (configfile.Settings, error) {
+	last := filepath.Join(n.DataDir, lastKubeletConfigFile)
+	k, err := n.readKubeletConfig(n.KubeletConfig, n.KubeletConfigDir)
+	if err != nil {
+		before, lastErr := n.readKubeletConfig(last, "")
+		if lastErr != nil {
+			return k.settings, &configError{err}
+		}
+		n.log.ErrorContext(ctx, "the kubelet's configuration is not read, that of the last start holds", "err", err)
+		return before.settings, nil
+	}
+	for _, i := range k.ignored {
+		n.log.WarnContext(ctx, "setting of the kubelet not honoured", "field", i.Field, "why", i.Why)
+	}
+	if err := keepDocument(last, k.document); err != nil {
+		n.log.WarnContext(ctx, "no copy of the kubelet's configuration is kept", "err", err)
+	}
+	return k.settings, nil
+}
+
+// keepDocument writes d to path; for an empty one there is no file.
+func keepDocument(path string, d configfile.Document) error {
+	if len(d) == 0 {
+		if err := os.Remove(path); !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	raw, err := json.Marshal(d)
+	if err != nil {
+		return err
+	}
+	return atomicfile.WriteSynced(path, raw, 0o600)
+}

@@ -1,0 +1,46 @@
+package daemon
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func newNodeWithKubeletConfig(t *testing.T) (n *node, write func(text string)) {
+	t.Helper()
+	n = &node{Config: DefaultConfig(), log: slog.New(slog.DiscardHandler)}
+	n.DataDir, n.KubeletConfig = t.TempDir(), filepath.Join(t.TempDir(), "config.yaml")
+	return n, func(text string) {
+		if err := os.WriteFile(n.KubeletConfig, []byte("apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n"+text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestFlagsOutrankTheKubeletsFile(t *testing.T) {
+	n, write := newNodeWithKubeletConfig(t)
+	n.PodMaxPIDs = 100
+	write("podPidsLimit: 200\nimageGCHighThresholdPercent: 90\nclusterDNS: [10.96.0.10]")
+	s, err := n.loadKubeletSettings(t.Context())
+	if err != nil || *s.PodPidsLimit != 100 || *s.ImageGCHighThresholdPercent != 90 {
+		t.Fatalf("got %+v, %v", s, err)
+	}
+	if got := n.adviseKubeletConfig(); len(got) != 1 || !strings.Contains(got[0], "podPidsLimit is not honoured") {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestADaemonRestartsThoughTheKubeletsFileIsSpoilt(t *testing.T) {
+	n, write := newNodeWithKubeletConfig(t)
+	for _, text := range []string{"maxPods: 7", "maxPods: seven"} {
+		write(text)
+		if s, err := n.loadKubeletSettings(t.Context()); err != nil || s.MaxPods != 7 {
+			t.Errorf("%s: got %d, %v", text, s.MaxPods, err)
+		}
+	}
+	if n.checkKubeletFiles() == nil {
+		t.Error("the command would not say what is wrong")
+	}
+}
