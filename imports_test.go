@@ -52,7 +52,7 @@ var allowed = map[string][]string{
 
 // pure packages decide; what reads or changes the world is their caller's.
 var pure = map[string]bool{
-	"api/fencing": true, "api/fencing/rule": true, "gossip/view": true, "ingress/gateway": true, "ingress/route": true, "kubelet/admission": true, "kubelet/allocation": true, "kubelet/hostport": true, "kubelet/lifecycle": true,
+	"api/dra": true, "api/fencing": true, "api/fencing/rule": true, "gossip/view": true, "ingress/gateway": true, "ingress/route": true, "kubelet/admission": true, "kubelet/allocation": true, "kubelet/hostport": true, "kubelet/lifecycle": true,
 	"kubelet/nodestatus": true, "kubelet/pressure": true, "kubelet/topology": true, "policy/render": true, "proxy/owner": true, "proxy/render": true, "raftstore/decide": true, "raftstore/fsm": true,
 	"sched/decide": true, "api/vertical": true, "controllers/nodegroup/plan": true,
 }

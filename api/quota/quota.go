@@ -110,34 +110,6 @@ func Claim(c *corev1.PersistentVolumeClaim) corev1.ResourceList {
 	return out
 }
 
-// Devices returns the usage of a ResourceClaim: itself, and for each DeviceClass the
-// largest number of devices that it may get.
-func Devices(c *resourcev1.ResourceClaim) corev1.ResourceList {
-	out := corev1.ResourceList{countPrefix + "resourceclaims.resource.k8s.io": oneObject()}
-	for _, r := range c.Spec.Devices.Requests {
-		most := map[string]int64{}
-		want := func(class string, mode resourcev1.DeviceAllocationMode, count int64) {
-			if mode == resourcev1.DeviceAllocationModeAll {
-				count = resourcev1.AllocationResultsMaxSize
-			}
-			most[class] = max(most[class], count)
-		}
-		if r.Exactly != nil {
-			want(r.Exactly.DeviceClassName, r.Exactly.AllocationMode, r.Exactly.Count)
-		}
-		for _, alternative := range r.FirstAvailable {
-			want(alternative.DeviceClassName, alternative.AllocationMode, alternative.Count)
-		}
-		for class, n := range most {
-			name := corev1.ResourceName(class + corev1.ResourceClaimsPerClass)
-			sum := out[name]
-			sum.Add(*resource.NewQuantity(n, resource.DecimalSI))
-			out[name] = sum
-		}
-	}
-	return out
-}
-
 // objectUsage returns the usage of an object of any other kind: one, under the name
 // "count/RESOURCE" and, for the oldest kinds, under their own name too.
 func objectUsage(resourceName string) corev1.ResourceList {
@@ -251,6 +223,8 @@ type Objects struct {
 	Services []*corev1.Service
 	Claims   []*corev1.PersistentVolumeClaim
 	Devices  []*resourcev1.ResourceClaim
+	// DeviceClasses are all of the cluster's.
+	DeviceClasses []*resourcev1.DeviceClass
 	// Counts are the numbers of others, by "resource.group".
 	Counts map[string]int
 }
@@ -271,7 +245,7 @@ func Used(q *corev1.ResourceQuota, in Objects, now time.Time) corev1.ResourceLis
 	}
 	if len(all) == 0 {
 		for _, c := range in.Devices {
-			sum = sums.Add(sum, Devices(c))
+			sum = sums.Add(sum, Devices(c, in.DeviceClasses, findOwner(c, in.Pods), now))
 		}
 		for _, s := range in.Services {
 			sum = sums.Add(sum, Service(s))

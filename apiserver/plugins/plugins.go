@@ -194,7 +194,7 @@ func (b *builder) initializePlugin(p admission.Interface) (start func() (waitRea
 		b.Objects,
 	).Initialize(p)
 	if w, ok := p.(wantsQuota); ok {
-		w.SetQuotaConfiguration(newQuotaConfiguration())
+		w.SetQuotaConfiguration(newQuotaConfiguration(b.Objects))
 	}
 	if err := admission.ValidateInitialization(p); err != nil {
 		return nil, err

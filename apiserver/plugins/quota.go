@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/admission"
@@ -20,6 +21,7 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 
 	"skein.dev/skein/api/quota"
+	"skein.dev/skein/apiserver/objects"
 )
 
 // quotaWorkers book usage at the same time, each of one namespace.
@@ -37,7 +39,7 @@ func newQuota(config io.Reader) (admission.Interface, error) {
 
 // newQuotaConfiguration returns how pods, services and claims are counted. Objects of other
 // kinds count by number, for which the plugin needs no rule.
-func newQuotaConfiguration() sums.Configuration {
+func newQuotaConfiguration(stored *objects.Reader) sums.Configuration {
 	ignored := map[schema.GroupResource]struct{}{
 		corev1.Resource("bindings"): {}, corev1.Resource("componentstatuses"): {}, corev1.Resource("events"): {},
 		{Group: "events.k8s.io", Resource: "events"}: {},
@@ -54,8 +56,21 @@ func newQuotaConfiguration() sums.Configuration {
 		evaluator[*corev1.PersistentVolumeClaim]{
 			resource: "persistentvolumeclaims", countsResource: isClaimResource, inScope: quota.ClaimInScope, usage: quota.Claim, handles: changesClaimUsage,
 		},
-		evaluator[*resourcev1.ResourceClaim]{resource: "resourceclaims.resource.k8s.io", countsResource: isDeviceResource, usage: quota.Devices},
+		evaluator[*resourcev1.ResourceClaim]{
+			resource: "resourceclaims.resource.k8s.io", countsResource: isDeviceResource,
+			usage: func(c *resourcev1.ResourceClaim) corev1.ResourceList { return countDevices(stored, c) },
+		},
 	}, ignored)
+}
+
+// countDevices returns the usage of a claim, with the classes and the owner that the replica has.
+func countDevices(stored *objects.Reader, c *resourcev1.ResourceClaim) corev1.ResourceList {
+	var owner *corev1.Pod
+	if ref := metav1.GetControllerOfNoCopy(c); ref != nil {
+		owner = objects.Find[*corev1.Pod](stored, "/pods", c.Namespace, ref.Name)
+	}
+	classes := objects.All[*resourcev1.DeviceClass](stored, resourcev1.GroupName+"/deviceclasses", "")
+	return quota.Devices(c, slices.Collect(classes), owner, time.Now())
 }
 
 // evaluator counts the objects of one kind for admission. Fields without a
@@ -174,7 +189,8 @@ func isClaimResource(name corev1.ResourceName) bool {
 }
 
 func isDeviceResource(name corev1.ResourceName) bool {
-	return name == "count/resourceclaims.resource.k8s.io" || strings.HasSuffix(string(name), corev1.ResourceClaimsPerClass)
+	extended := strings.HasPrefix(string(name), "requests.") && strings.Contains(string(name), "/")
+	return extended || name == "count/resourceclaims.resource.k8s.io" || strings.HasSuffix(string(name), corev1.ResourceClaimsPerClass)
 }
 
 // changesClaimUsage reports whether a request changes what a claim takes, or of

@@ -52,6 +52,7 @@ type Controller struct {
 	services  corelisters.ServiceLister
 	claims    corelisters.PersistentVolumeClaimLister // nil: not served
 	devices   resourcelisters.ResourceClaimLister     // nil: not served
+	classes   resourcelisters.DeviceClassLister       // set with devices
 	informers map[string]cache.SharedIndexInformer    // by "resource.group"
 	schedule  countSchedule
 }
@@ -79,7 +80,9 @@ func New(kit component.Kit, md metadata.Interface, serves func(schema.GroupResou
 	if serves(resourcev1.Resource("resourceclaims")) {
 		inf := kit.Informers.Resource().V1().ResourceClaims()
 		c.devices, c.informers["resourceclaims.resource.k8s.io"] = inf.Lister(), inf.Informer()
-		reads = append(reads, run.Source{
+		classes := kit.Informers.Resource().V1().DeviceClasses()
+		c.classes = classes.Lister()
+		reads = append(reads, run.Source{Informer: classes.Informer(), Keys: c.keysOfQuotas(func(any) bool { return false })}, run.Source{
 			Informer: inf.Informer(), Keys: c.keysOfQuotas(func(obj any) bool { return isLatestVersion(inf.Informer(), obj) }), Changed: ignoreUpdates, // its spec cannot change
 		})
 	}
@@ -180,7 +183,7 @@ func isLatestVersion(inf cache.SharedIndexInformer, obj any) bool {
 	return err == nil && err2 == nil && a.GetUID() == b.GetUID() && a.GetResourceVersion() == b.GetResourceVersion()
 }
 
-// quotasOf returns the keys of the quotas in an object's namespace.
+// quotasOf returns the keys of the quotas in an object's namespace; all for one that is in none.
 func (c *Controller) quotasOf(obj any) []run.Key {
 	m, err := meta.Accessor(obj)
 	if err != nil {
@@ -261,6 +264,9 @@ func (c *Controller) listObjects(ctx context.Context, q *corev1.ResourceQuota) (
 	if c.devices != nil {
 		if in.Devices, err = c.devices.ResourceClaims(q.Namespace).List(labels.Everything()); err != nil {
 			return in, fmt.Errorf("list claims of devices: %w", err)
+		}
+		if in.DeviceClasses, err = c.classes.List(labels.Everything()); err != nil {
+			return in, fmt.Errorf("list classes of devices: %w", err)
 		}
 	}
 	for _, name := range quota.Counted(q) {
