@@ -24,6 +24,7 @@ import (
 	"k8s.io/client-go/informers/node"
 	"k8s.io/client-go/informers/policy"
 	"k8s.io/client-go/informers/rbac"
+	"k8s.io/client-go/informers/resource"
 	"k8s.io/client-go/informers/scheduling"
 	"k8s.io/client-go/informers/storage"
 	"k8s.io/client-go/kubernetes"
@@ -117,6 +118,11 @@ func (f *informerFactory) Policy() policy.Interface { return policy.New(f, metav
 
 // Rbac implements informers.SharedInformerFactory.
 func (f *informerFactory) Rbac() rbac.Interface { return rbac.New(f, metav1.NamespaceAll, nil) }
+
+// Resource implements informers.SharedInformerFactory.
+func (f *informerFactory) Resource() resource.Interface {
+	return resource.New(f, metav1.NamespaceAll, nil)
+}
 
 // Scheduling implements informers.SharedInformerFactory.
 func (f *informerFactory) Scheduling() scheduling.Interface {
