@@ -78,7 +78,7 @@ func (s *session) parkUnschedulable(ctx context.Context, qp *queuedPod, pod *dec
 	}
 	rules := d.Rules()
 	if d.Blocked != "" {
-		rules = []string{decide.RuleVolumes}
+		rules = []string{decide.RuleVolumes, decide.RuleDevices}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -56,6 +56,11 @@ func (s *session) addEventHandlers(ctx context.Context) (undo func(), err error)
 			}
 		}
 	}
+	for _, inf := range s.scheduler.devices.listInformers() {
+		if err := add(inf, s.noteDeviceChange, func(obj any) { s.noteDeviceChange(nil, obj) }); err != nil {
+			return undo, err
+		}
+	}
 	if err := add(s.scheduler.pods, s.setPod, s.dropPod); err != nil {
 		return undo, err
 	}
@@ -221,10 +226,10 @@ func (s *session) addPendingPod(was, p *corev1.Pod) {
 		s.dropPod(p)
 		return
 	}
-	if p.Spec.SchedulerName != s.scheduler.cfg.Name || len(p.Spec.SchedulingGates) > 0 {
+	if p.Spec.SchedulerName != s.scheduler.cfg.Name || len(p.Spec.SchedulingGates) > 0 || awaitsClaims(p) {
 		return
 	}
-	if was != nil && equality.Semantic.DeepEqual(was.Spec, p.Spec) && equality.Semantic.DeepEqual(was.Labels, p.Labels) {
+	if was != nil && equality.Semantic.DeepEqual(was.Spec, p.Spec) && equality.Semantic.DeepEqual(was.Labels, p.Labels) && sameClaims(was, p) {
 		return // only its status changed
 	}
 	prepared := decide.NewPodInfo(p)

@@ -20,7 +20,8 @@ const (
 	podPlaced                       // a pod was placed or its labels changed
 	volumeChanged
 	namespaceChanged
-	eventKinds // their number
+	deviceChanged // a ResourceClaim, a ResourceSlice or a DeviceTaintRule
+	eventKinds    // their number
 )
 
 // mayUndoRefusal reports whether an event can end the refusal by a rule, as
@@ -36,6 +37,8 @@ func mayUndoRefusal(c clusterEvent, rule string) bool {
 		return rule == decide.RuleInterPod || (c == podPlaced && rule == decide.RuleSpread)
 	case volumeChanged:
 		return rule == decide.RuleVolumes || rule == decide.RuleVolumeZone || rule == decide.RuleVolumeLimits
+	case deviceChanged:
+		return rule == decide.RuleDevices
 	default:
 		return false
 	}

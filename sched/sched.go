@@ -54,6 +54,7 @@ type Scheduler struct {
 	serviceInformer cache.SharedIndexInformer
 	serviceLister   corelisters.ServiceLister
 	volumes         *volumeSource // nil without Config.Volumes
+	devices         *deviceSource
 	seed            maphash.Seed
 	metrics         *schedulerMetrics
 	running         atomic.Pointer[session] // nil while the role is not held
@@ -92,6 +93,7 @@ func New(cfg Config) (*Scheduler, error) {
 		pods: core.Pods().Informer(), nodes: core.Nodes().Informer(), namespaces: core.Namespaces().Informer(),
 		budgetInformer: budgets.Informer(), budgetLister: budgets.Lister(),
 		serviceInformer: core.Services().Informer(), serviceLister: core.Services().Lister(),
+		devices: newDeviceSource(kit.Informers),
 	}
 	if cfg.Volumes {
 		storage := kit.Informers.Storage().V1()
@@ -115,7 +117,7 @@ func (s *Scheduler) allInformers() []cache.SharedIndexInformer {
 	if s.volumes != nil {
 		all = append(all, s.volumes.informers...)
 	}
-	return all
+	return append(all, s.devices.listInformers()...)
 }
 
 // Run schedules under the fence until ctx ends and returns nil; none of its
@@ -131,6 +133,9 @@ func (s *Scheduler) Run(ctx context.Context, fence role.Fence, progress func()) 
 		return nil
 	}
 	r := newSession(s, progress)
+	if s.cfg.MinRevision != nil {
+		r.assignedAt = s.cfg.MinRevision(fence)
+	}
 	s.running.Store(r)
 	defer s.running.Store(nil)
 	defer r.asyncCalls.Wait()

@@ -12,8 +12,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/keymutex"
 
 	"skein.dev/skein/sched/decide"
+	"skein.dev/skein/sched/devices"
 )
 
 // maxPanics bounds how often deciding one pod may panic. After that the pod is
@@ -27,6 +29,9 @@ type session struct {
 	wake       chan struct{} // capacity 1: the queue has changed
 	asyncSlots chan struct{} // one for each goroutine of runAsync
 	asyncCalls sync.WaitGroup
+	assignedAt uint64 // the revision at which the role was assigned; 0: unknown
+	holds      devices.Holds
+	claimLocks keymutex.KeyMutex // by the key of a ResourceClaim, while it is written
 
 	mu      sync.Mutex // guards the fields below
 	queue   *queue
@@ -37,7 +42,7 @@ type session struct {
 
 func newSession(s *Scheduler, progress func()) *session {
 	return &session{
-		scheduler: s, progress: progress,
+		scheduler: s, progress: progress, claimLocks: keymutex.NewHashed(4 * s.cfg.Binds),
 		wake: make(chan struct{}, 1), asyncSlots: make(chan struct{}, s.cfg.Binds),
 		queue: newQueue(), cluster: decide.NewCluster(), assumed: map[types.UID]bool{},
 	}
@@ -97,6 +102,9 @@ func (s *session) schedulePods(ctx context.Context) {
 // wait.
 func (s *session) schedulePod(ctx context.Context, qp *queuedPod, pod *decide.PodInfo, snap *decide.Snapshot, cycle uint64) {
 	pending, blocked := s.scheduler.checkClaims(pod)
+	if blocked == "" {
+		blocked = s.checkDevices(ctx, pod)
+	}
 	began := time.Now()
 	d, err := s.decidePod(pod, snap, cycle, blocked)
 	s.scheduler.metrics.algorithm.Observe(time.Since(began).Seconds())
@@ -106,6 +114,7 @@ func (s *session) schedulePod(ctx context.Context, qp *queuedPod, pod *decide.Po
 	}
 	if d.Node == "" {
 		s.parkUnschedulable(ctx, qp, pod, s.preemptFor(ctx, pod, snap, d))
+		s.releaseUnusable(ctx, pod)
 		return
 	}
 	if len(pending) > 0 {
@@ -128,7 +137,12 @@ func (s *session) schedulePod(ctx context.Context, qp *queuedPod, pod *decide.Po
 	s.cluster.SetPod(d.Node, &placed)
 	s.assumed[pod.Object.UID] = true
 	s.mu.Unlock()
-	s.runAsync(ctx, func() { s.bindPod(ctx, qp, pod.Object, d.Node) })
+	held := s.holdDevices(pod, d.Node)
+	s.runAsync(ctx, func() {
+		if s.reserveDevices(ctx, qp, held, d.Node) {
+			s.bindPod(ctx, qp, pod.Object, d.Node)
+		}
+	})
 }
 
 // reserveNode counts a pod on its node while its volumes are bound, so that no

@@ -13,6 +13,7 @@ import (
 type Simulation struct {
 	scheduler *Scheduler
 	cluster   *decide.Cluster
+	devices   simulatedDevices
 }
 
 // NewSimulation returns a cluster without nodes and pods. Namespaces and volumes are those that the
@@ -35,6 +36,7 @@ func (s *Simulation) RemoveNode(name string) { s.cluster.RemoveNode(name) }
 
 // SetPod counts a pod on a node and no longer on any other; with "" on none.
 func (s *Simulation) SetPod(p *corev1.Pod, node string) {
+	s.devices.movePod(p.UID, node)
 	if node == "" {
 		s.cluster.RemovePod(p.UID)
 		return
@@ -48,6 +50,7 @@ func (s *Simulation) Judge(p *corev1.Pod) func(node string) string {
 	if _, blocked := s.scheduler.checkClaims(pod); blocked != "" {
 		return func(string) string { return blocked }
 	}
+	s.devices.checkPod(s.scheduler.devices, pod)
 	snapshot := s.cluster.Snapshot()
 	judge := decide.NewJudge(snapshot, pod)
 	return func(node string) string {

@@ -28,9 +28,6 @@ const selectedNodeAnnotation = "volume.kubernetes.io/selected-node"
 // require of a node. It returns the claims that are bound together with the pod
 // (WaitForFirstConsumer), or in blocked why the pod cannot run on any node.
 func (s *Scheduler) checkClaims(pod *decide.PodInfo) (pending []*corev1.PersistentVolumeClaim, blocked string) {
-	if len(pod.Object.Spec.ResourceClaims) > 0 {
-		return nil, "the pod has resource claims, and dynamic resource allocation is not supported"
-	}
 	if s.volumes == nil {
 		return nil, ""
 	}

@@ -60,6 +60,7 @@ func allRules() []rule {
 		{RuleExclusiveClaims, exclusiveClaimFilter},
 		{RuleSpread, topologySpreadFilter},
 		{RuleInterPod, interPodFilter},
+		{RuleDevices, deviceFilter},
 	}
 }
 
@@ -77,6 +78,7 @@ const (
 	RuleExclusiveClaims = "VolumeRestrictions"
 	RuleSpread          = "PodTopologySpread"
 	RuleInterPod        = "InterPodAffinity"
+	RuleDevices         = "DynamicResources"
 )
 
 // Pod chooses a node for p. Among equally good nodes seed decides.
@@ -93,6 +95,9 @@ func Pod(s *Snapshot, p *PodInfo, seed uint64) Decision {
 			continue
 		}
 		feasible = append(feasible, n)
+	}
+	if p.Devices != nil && p.Devices.Failure() != "" {
+		return Decision{Nodes: d.Nodes, Blocked: p.Devices.Failure()}
 	}
 	d.Feasible = len(feasible)
 	if len(feasible) > 0 {

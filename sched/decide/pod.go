@@ -34,6 +34,8 @@ type PodInfo struct {
 	VolumeLimits *VolumeLimits
 	// RequiredDrivers are the storage drivers that the node must have.
 	RequiredDrivers []RequiredDriver
+	// Devices is nil if the pod claims none.
+	Devices Devices
 	// ServiceGroups are groups of pods behind the same Services. The pod is
 	// spread with them as with its own Group.
 	ServiceGroups []string

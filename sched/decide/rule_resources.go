@@ -18,7 +18,7 @@ func resourceFilter(_ *Snapshot, p *PodInfo) filter {
 			return false
 		}
 		for _, k := range others {
-			if isInsufficient(req.Other[k], n.used.Other[k], n.allocatable.Other[k]) {
+			if isInsufficient(p.requestOn(n, k), n.used.Other[k], n.allocatable.Other[k]) {
 				return false
 			}
 		}
@@ -41,7 +41,7 @@ func resourceFilter(_ *Snapshot, p *PodInfo) filter {
 		add(corev1.ResourceMemory, req.Memory, n.used.Memory, n.allocatable.Memory)
 		add(corev1.ResourceEphemeralStorage, req.Ephemeral, n.used.Ephemeral, n.allocatable.Ephemeral)
 		for _, k := range others {
-			add(k, req.Other[k], n.used.Other[k], n.allocatable.Other[k])
+			add(k, p.requestOn(n, k), n.used.Other[k], n.allocatable.Other[k])
 		}
 		return why
 	}

@@ -22,6 +22,7 @@ func allScorers() []scorer {
 		{2, scoreInterPodAffinity},
 		{2, scoreTopologySpread},
 		{2, scoreGroupSpread},
+		{2, scoreDevices},
 		{1, scoreLeastAllocated},
 		{1, scoreBalancedAllocation},
 		{1, scoreImageLocality},
