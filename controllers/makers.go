@@ -15,6 +15,7 @@ import (
 	"skein.dev/skein/controllers/csr"
 	"skein.dev/skein/controllers/daemonset"
 	"skein.dev/skein/controllers/deployment"
+	"skein.dev/skein/controllers/devicetaint"
 	"skein.dev/skein/controllers/disruption"
 	"skein.dev/skein/controllers/endpoints"
 	"skein.dev/skein/controllers/endpointslice"
@@ -33,6 +34,7 @@ import (
 	"skein.dev/skein/controllers/protection"
 	"skein.dev/skein/controllers/replicaset"
 	"skein.dev/skein/controllers/replicationcontroller"
+	"skein.dev/skein/controllers/resourceclaim"
 	"skein.dev/skein/controllers/resourcequota"
 	"skein.dev/skein/controllers/run"
 	"skein.dev/skein/controllers/serviceaccount"
@@ -142,7 +144,20 @@ func (c *Config) listMakers() []maker {
 			return gc.New(a.Kit, a.Metadata, c.Monitor)
 		}},
 	}
-	return slices.Concat(all, c.listAuthorityMakers(), c.listAutoscalerMakers())
+	return slices.Concat(all, c.listAuthorityMakers(), c.listAutoscalerMakers(), listDeviceMakers())
+}
+
+// listDeviceMakers returns the controllers of dynamic resource allocation.
+func listDeviceMakers() []maker {
+	const claims = "resourceclaims.resource.k8s.io resourceclaimtemplates.resource.k8s.io"
+	return []maker{
+		{name: "resourceclaim-controller", account: "resource-claim-controller", needs: claims, make: adaptKitConstructor(resourceclaim.New)},
+		{name: "resourceclaim-controller", account: "resource-claim-controller", needs: claims, make: adaptKitConstructor(resourceclaim.NewCleaner)},
+		{
+			name: "device-taint-eviction-controller", account: "device-taint-eviction-controller",
+			needs: claims + " resourceslices.resource.k8s.io devicetaintrules.resource.k8s.io", make: adaptKitConstructor(devicetaint.New),
+		},
+	}
 }
 
 // listAutoscalerMakers returns the autoscalers that need more than the API.
