@@ -19,8 +19,8 @@
   programs: {snapshot-controller: snapshot-controller}
   entrypoint: [/snapshot-controller]
 - name: registry.k8s.io/sig-storage/hostpathplugin:v1.17.1
-  programs: {csidriver: csidriver}
-  entrypoint: [/csidriver]
+  programs: {hostpathplugin: csidriver}
+  entrypoint: [/hostpathplugin]
 - name: registry.k8s.io/e2e-test-images/busybox:1.36.1-1
 - name: registry.k8s.io/sig-storage/livenessprobe:v2.19.0
   programs: {livenessprobe: livenessprobe}
