@@ -193,7 +193,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	}
 	wg.Go(func() { k.status.Run(ctx) })
 	wg.Go(func() {
-		if err := k.csi.Run(ctx); err != nil {
+		if err := k.runPlugins(ctx); err != nil {
 			cancel(err)
 		}
 	})

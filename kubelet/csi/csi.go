@@ -11,18 +11,20 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	authv1 "k8s.io/api/authentication/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/keymutex"
+
+	"skein.dev/skein/kubelet/plugin"
 )
 
 // callTimeout bounds one call of a driver; it is upstream's.
@@ -31,8 +33,7 @@ const callTimeout = 2 * time.Minute
 // Config of [Plugins]. Fields without a default are required.
 type Config struct {
 	NodeName string
-	// RootDir is the kubelet's directory. Drivers put their registration
-	// sockets into plugins_registry below it.
+	// RootDir is the kubelet's directory.
 	RootDir string
 	// PodsDir has a directory for each pod, by its UID.
 	PodsDir string
@@ -58,18 +59,18 @@ type Plugins struct {
 	volumes keymutex.KeyMutex
 	// unmountedTargets has the paths at which drivers have published a volume without mounting
 	// anything. Of all others the kernel knows whether they are published.
-	unmountedTargets  sync.Map
-	unstaging, limits chore
+	unmountedTargets           sync.Map
+	unstaging, limits, pruning chore
+	// nodeInfoMu keeps a driver that is being added from being pruned from the CSINode.
+	nodeInfoMu sync.Mutex
 
 	mu      sync.Mutex // guards the fields below
-	drivers map[string]*driver
+	drivers []*driver  // in the order of their registration
 }
 
 // driver is a registered driver with its connection.
 type driver struct {
 	name         string
-	socket       string    // of its registration
-	socketTime   time.Time // when that socket was made
 	conn         *grpc.ClientConn
 	node         csi.NodeClient
 	info         *csi.NodeGetInfoResponse
@@ -91,27 +92,29 @@ func New(cfg Config) (*Plugins, error) {
 	if cfg.InUseChanged == nil {
 		cfg.InUseChanged = func() {}
 	}
-	return &Plugins{cfg: cfg, volumes: keymutex.NewHashed(1024), unstaging: newChore(), limits: newChore(), drivers: map[string]*driver{}}, nil
+	return &Plugins{cfg: cfg, volumes: keymutex.NewHashed(1024), unstaging: newChore(), limits: newChore(), pruning: newChore()}, nil
 }
 
-// findDriver returns a registered driver.
+// findDriver returns a registered driver, the newest of that name.
 func (p *Plugins) findDriver(name string) (*driver, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if d := p.drivers[name]; d != nil {
-		return d, nil
+	for _, d := range slices.Backward(p.drivers) {
+		if d.name == name {
+			return d, nil
+		}
 	}
 	return nil, fmt.Errorf("driver name %s not found in the list of registered CSI drivers", name)
 }
 
 // dialDriver connects to a driver and reads its node information and
 // capabilities.
-func dialDriver(ctx context.Context, name, socket, endpoint string) (*driver, error) {
-	conn, err := grpc.NewClient("unix:"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
+func dialDriver(ctx context.Context, name, endpoint string) (*driver, error) {
+	conn, err := plugin.Dial(endpoint)
 	if err != nil {
-		return nil, fmt.Errorf("open driver's endpoint %s: %w", endpoint, err)
+		return nil, err
 	}
-	d := &driver{name: name, socket: socket, conn: conn, node: csi.NewNodeClient(conn), capabilities: map[csi.NodeServiceCapability_RPC_Type]bool{}}
+	d := &driver{name: name, conn: conn, node: csi.NewNodeClient(conn), capabilities: map[csi.NodeServiceCapability_RPC_Type]bool{}}
 	if d.info, err = d.node.NodeGetInfo(ctx, &csi.NodeGetInfoRequest{}); err != nil {
 		return nil, errors.Join(fmt.Errorf("ask driver %s for its node: %w", name, err), conn.Close())
 	}
@@ -124,9 +127,6 @@ func dialDriver(ctx context.Context, name, socket, endpoint string) (*driver, er
 	}
 	return d, nil
 }
-
-// registryDir returns the directory of the drivers' registration sockets.
-func (p *Plugins) registryDir() string { return filepath.Join(p.cfg.RootDir, "plugins_registry") }
 
 // podDir returns the directory of the pod's CSI volumes.
 func (p *Plugins) podDir(uid types.UID) string {

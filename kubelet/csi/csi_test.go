@@ -2,6 +2,7 @@ package csi_test
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -22,6 +23,7 @@ import (
 	ktesting "k8s.io/client-go/testing"
 
 	"skein.dev/skein/kubelet/csi"
+	"skein.dev/skein/kubelet/plugin"
 )
 
 const driverName = "example.test"
@@ -75,14 +77,19 @@ func (n *node) startKubelet(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func(p *csi.Plugins) { done <- p.Run(ctx) }(n.Plugins)
-	n.stopKubelet = sync.OnceFunc(func() {
-		cancel()
-		if err := <-done; err != nil {
+	var wg sync.WaitGroup
+	p := n.Plugins
+	wg.Go(func() { p.Run(ctx) })
+	wg.Go(func() {
+		r := plugin.Registry{RootDir: n.root, Handlers: map[string]plugin.Handler{"CSIPlugin": p.Register}, Log: slog.New(slog.DiscardHandler)}
+		if err := r.Run(ctx); err != nil {
 			t.Error(err)
 		}
 	})
+	n.stopKubelet = func() {
+		cancel()
+		wg.Wait()
+	}
 	t.Cleanup(n.stopKubelet)
 	<-registered
 }

@@ -1,0 +1,53 @@
+package plugin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials/insecure"
+)
+
+// redialMax is the longest pause between two attempts to reach a plugin; gRPC's own is two minutes.
+const redialMax = 5 * time.Second
+
+// Dial returns a gRPC connection to a unix socket. It is made at the first call, and kept.
+func Dial(socket string) (*grpc.ClientConn, error) {
+	pauses := backoff.DefaultConfig
+	pauses.MaxDelay = redialMax
+	conn, err := grpc.NewClient("unix:"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(0),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: pauses, MinConnectTimeout: registerTimeout}))
+	if err != nil {
+		return nil, fmt.Errorf("open socket %s: %w", socket, err)
+	}
+	return conn, nil
+}
+
+// Serve serves the services that register adds on a unix socket, until ctx ends. Only who may
+// enter the socket's directory can connect. A socket of an earlier run is replaced.
+func Serve(ctx context.Context, socket string, register func(grpc.ServiceRegistrar)) error {
+	if err := os.MkdirAll(filepath.Dir(socket), 0o750); err != nil {
+		return fmt.Errorf("make directory of socket: %w", err)
+	}
+	if err := os.Remove(socket); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("remove old socket: %w", err)
+	}
+	l, err := (&net.ListenConfig{}).Listen(context.WithoutCancel(ctx), "unix", socket)
+	if err != nil {
+		return fmt.Errorf("make socket: %w", err)
+	}
+	s := grpc.NewServer(grpc.WaitForHandlers(true))
+	register(s)
+	defer s.Stop()
+	defer context.AfterFunc(ctx, s.Stop)()
+	if err := s.Serve(l); err != nil && ctx.Err() == nil {
+		return fmt.Errorf("serve %s: %w", socket, err)
+	}
+	return nil
+}
