@@ -61,7 +61,7 @@ func startProcess(ctx context.Context, dir string, p Peer, argv []string, io std
 			if err := unshareMounts(); err != nil {
 				return err
 			}
-			if err := mountPlugins(p.PluginDir()); err != nil {
+			if err := errors.Join(mountPlugins(p.PluginDir()), mountDeviceSpecs()); err != nil {
 				return err
 			}
 		}
@@ -135,6 +135,19 @@ func mountPlugins(own string) error {
 	}
 	if err := unix.Mount(own, at, "", unix.MS_BIND, ""); err != nil {
 		return fmt.Errorf("mount directory of network plugins: %w", err)
+	}
+	return nil
+}
+
+// mountDeviceSpecs gives the peer a directory of its own where drivers describe its devices
+// for the runtime (CDI). As on a machine, it is empty after a restart.
+func mountDeviceSpecs() error {
+	const at = "/var/run/cdi"
+	if err := os.MkdirAll(at, 0o755); err != nil {
+		return fmt.Errorf("make directory of device specifications: %w", err)
+	}
+	if err := unix.Mount("tmpfs", at, "tmpfs", 0, "mode=755,size=16m"); err != nil {
+		return fmt.Errorf("mount directory of device specifications: %w", err)
 	}
 	return nil
 }
