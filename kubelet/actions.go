@@ -61,6 +61,8 @@ func (w *podWorker) runAction(ctx context.Context, pod *corev1.Pod, a lifecycle.
 		w.k.runtime.Forget(a.ID)
 	case lifecycle.Resize:
 		err = w.actuateResize(ctx, pod, a)
+	case lifecycle.ReleaseDevices:
+		err = w.releaseDevices(ctx)
 	case lifecycle.ReleaseVolumes:
 		err = w.k.volumes.Release(ctx, pod.UID)
 	case lifecycle.Cleanup:
@@ -86,6 +88,9 @@ func (w *podWorker) createSandbox(ctx context.Context, pod *corev1.Pod, attempt 
 	_, refresh, err = w.ensureVolumes(ctx, pod)
 	if err != nil {
 		w.recordFailure(ctx, "FailedMount", "Mounting", err, "")
+		return refresh, err
+	}
+	if err := w.prepareDevices(ctx, pod); err != nil {
 		return refresh, err
 	}
 	handler := ""

@@ -37,8 +37,7 @@ func TestANodeRefusesWhatItCannotRun(t *testing.T) {
 			p.Spec.HostNetwork = true
 			p.Spec.SecurityContext = &corev1.PodSecurityContext{Sysctls: []corev1.Sysctl{{Name: "net.ipv4.tcp_syncookies", Value: "1"}}}
 		}, "SysctlForbidden", "host net enabled"},
-		"os":      {func(p *corev1.Pod) { p.Spec.OS = &corev1.PodOS{Name: corev1.Windows} }, "PodOSNotSupported", "OS field"},
-		"devices": {func(p *corev1.Pod) { p.Spec.ResourceClaims = []corev1.PodResourceClaim{{Name: "gpu"}} }, "ResourceClaimsNotSupported", "resource claims"},
+		"os": {func(p *corev1.Pod) { p.Spec.OS = &corev1.PodOS{Name: corev1.Windows} }, "PodOSNotSupported", "OS field"},
 	} {
 		n.create(pod(name, row.edit))
 		p := n.eventually(name, "refused", func(p *corev1.Pod) bool { return p != nil && p.Status.Phase == corev1.PodFailed })

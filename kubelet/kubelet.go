@@ -36,6 +36,7 @@ type Kubelet struct {
 	runtime      *cri.Client
 	volumes      *volume.Set
 	csi          *csi.Plugins
+	devices      *podDevices
 	users        *userns.Ranges
 	objects      *objectReader
 	status       *podstatus.Writer
@@ -94,6 +95,9 @@ func New(cfg Config) (*Kubelet, error) {
 		return nil, err
 	}
 	k.node.volumesInUse = k.csi.InUse
+	if k.devices, err = newPodDevices(k); err != nil {
+		return nil, err
+	}
 	k.volumes, err = volume.New(volume.Config{
 		Root: cfg.podsDir(), Memory: filepath.Join(cfg.RootDir, "memory"), Objects: k.objects, Certificates: k.certificates,
 		Allocatable: k.node.nodeAllocatable, NodeLabels: k.node.nodeLabels, CSI: k.csi, Mounted: k.metrics.recordMount, Log: k.log,
@@ -258,6 +262,9 @@ func (k *Kubelet) prepareNode(ctx context.Context) error {
 	}
 	if err := k.users.Load(pods); err != nil {
 		k.log.WarnContext(ctx, "user namespace of a pod not read", "err", err)
+	}
+	if err := k.devices.loadRecords(); err != nil {
+		k.log.ErrorContext(ctx, "records of devices not read, no pod gets any", "err", err)
 	}
 	if err := k.images.Load(); err != nil {
 		k.log.WarnContext(ctx, "image pull records not read, all images are free for every pod", "err", err)

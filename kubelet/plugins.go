@@ -16,7 +16,9 @@ func (k *Kubelet) runPlugins(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	wg.Go(func() { k.csi.Run(ctx) })
+	wg.Go(func() { k.devices.claims.Run(ctx) })
 	return plugin.Registry{RootDir: k.cfg.RootDir, Log: k.log, Handlers: map[string]plugin.Handler{
 		registration.CSIPlugin: k.csi.Register,
+		registration.DRAPlugin: k.devices.claims.Register,
 	}}.Run(ctx)
 }

@@ -55,6 +55,7 @@ func (k *Kubelet) watchRuntime(ctx context.Context, events <-chan types.UID, sta
 				case removing <- struct{}{}:
 					removal.Go(func() {
 						k.removeLeftovers(ctx, held)
+						k.releaseLeftoverDevices(ctx, held)
 						<-removing
 					})
 				default: // still at it

@@ -185,9 +185,13 @@ func (w *podWorker) makeContainerConfig(ctx context.Context, pod *corev1.Pod, c 
 	if err != nil {
 		return nil, err
 	}
+	edits, err := w.k.devices.makeEdits(ctx, pod, c)
+	if err != nil {
+		return nil, err
+	}
 	return spec.MakeContainer(spec.ContainerInput{
 		Target: target, Pod: pod, Container: c, Attempt: a.Attempt, ImageRef: img.ID, User: img.User, Env: env,
-		Mounts: append(mounts, more...), Devices: blocks, Node: n,
+		Mounts: append(mounts, more...), Devices: blocks, Edits: edits, Node: n,
 	})
 }
 

@@ -292,6 +292,7 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 	}
 	w.reportBackOff(&plan.Status)
 	if !gone && !w.orphan && !now.Before(plan.HoldStatusUntil) {
+		w.setDeviceHealth(pod, &plan.Status)
 		w.k.status.Set(pod, &plan.Status, plan.Clean)
 	}
 	next = earlierTime(plan.WakeAt, w.refreshVolumes(ctx, pod, plan, now))
@@ -347,6 +348,7 @@ func (w *podWorker) makeMachineInput(pod *corev1.Pod, gone bool, sandboxes []lif
 		Pod: pod, Sandboxes: sandboxes, Containers: containers, Probes: w.probes.Results(), Gone: gone,
 		PostStartRunning: w.runningPostStartHooks(), Busy: w.cancelActions != nil, Runtime: w.k.node.runtimeName(), HostIPs: w.k.cfg.hostIPs(),
 		MaxRestartDelay: w.k.cfg.maxRestartDelay(),
+		HoldsDevices:    w.k.devices.isHolding(w.uid),
 	}
 	w.mu.Lock()
 	in.Evicted = w.evicted

@@ -38,7 +38,7 @@ type Node struct {
 // Check returns why the node rejects the pod, or nil.
 func Check(pod *corev1.Pod, n Node) *lifecycle.Rejection {
 	for _, refuse := range []func(*corev1.Pod, Node) (reason, message string){
-		refuseUnderPressure, refuseOS, refuseDevices, refuseSysctls, refuseAffinity, refusePorts, refuseResources,
+		refuseUnderPressure, refuseOS, refuseSysctls, refuseAffinity, refusePorts, refuseResources,
 	} {
 		if reason, message := refuse(pod, n); reason != "" {
 			return &lifecycle.Rejection{Reason: reason, Message: "Pod was rejected: " + message}
@@ -73,15 +73,6 @@ func refuseUnderPressure(pod *corev1.Pod, n Node) (reason, message string) {
 func refuseOS(pod *corev1.Pod, _ Node) (reason, message string) {
 	if os := pod.Spec.OS; os != nil && os.Name != corev1.Linux {
 		return "PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"
-	}
-	return "", ""
-}
-
-// refuseDevices rejects pods with resource claims: without dynamic resource
-// allocation they would run without their devices.
-func refuseDevices(pod *corev1.Pod, _ Node) (reason, message string) {
-	if len(pod.Spec.ResourceClaims) > 0 {
-		return "ResourceClaimsNotSupported", "the pod has resource claims, and this node has no support for dynamic resource allocation"
 	}
 	return "", ""
 }

@@ -106,7 +106,7 @@ func New() *Machine {
 // Done records that an action succeeded.
 func (m *Machine) Done(a Action) {
 	switch a.Op {
-	case CreateSandbox:
+	case CreateSandbox, ReleaseDevices:
 		delete(m.failedSteps, "")
 	case Start:
 		delete(m.failedSteps, a.Name)

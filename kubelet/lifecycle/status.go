@@ -64,18 +64,15 @@ func (v *planner) makeStatus() corev1.PodStatus {
 	return st
 }
 
-// delayFinalPhase keeps the old phase while a container is still running.
-// Controllers that see a final phase may start a replacement, and both pods
-// would run at the same time.
+// delayFinalPhase keeps the old phase while a container is still running, or the
+// pod has devices. Controllers that see a final phase may start a replacement, and
+// both pods would run at the same time; and they give its devices away.
 func (v *planner) delayFinalPhase(st *corev1.PodStatus) {
 	if st.Phase != corev1.PodSucceeded && st.Phase != corev1.PodFailed || st.Phase == v.machine.finalPhase {
 		return
 	}
-	for i := range v.in.Containers {
-		if mayBeRunning(&v.in.Containers[i]) {
-			st.Phase, st.Reason, st.Message = v.pod.Status.Phase, v.pod.Status.Reason, v.pod.Status.Message
-			return
-		}
+	if v.in.HoldsDevices || slices.ContainsFunc(v.in.Containers, func(c Container) bool { return mayBeRunning(&c) }) {
+		st.Phase, st.Reason, st.Message = v.pod.Status.Phase, v.pod.Status.Reason, v.pod.Status.Message
 	}
 }
 

@@ -90,6 +90,9 @@ func (v *planner) planFinished() {
 		return
 	}
 	v.plan.Stopped = true
+	if v.planDeviceRelease() {
+		return
+	}
 	if v.isEvicted() {
 		if !v.isRemoved() && !v.mustBackOff("") {
 			v.removeEverything()
@@ -104,6 +107,22 @@ func (v *planner) planFinished() {
 	if !v.machine.volumesReleased {
 		v.addAction(Action{Op: ReleaseVolumes})
 	}
+}
+
+// planDeviceRelease has the devices of a stopped pod released, and reports whether it has any.
+// The sandbox goes first, as network devices are inside it. The containers stay until then:
+// the final phase is held back, and is told from their exit codes.
+func (v *planner) planDeviceRelease() bool {
+	if !v.in.HoldsDevices || v.mustBackOff("") {
+		return v.in.HoldsDevices
+	}
+	for _, s := range v.in.Sandboxes {
+		if !v.machine.stoppedSandboxes[s.ID] {
+			v.addAction(Action{Op: StopSandbox, ID: s.ID})
+		}
+	}
+	v.addAction(Action{Op: ReleaseDevices})
+	return true
 }
 
 // isEvicted reports whether the node has evicted or rejected the pod because of
@@ -132,6 +151,9 @@ func (v *planner) planTermination() {
 		return
 	}
 	v.plan.Stopped = true
+	if v.planDeviceRelease() {
+		return
+	}
 	if v.isRemoved() {
 		v.plan.Clean = true
 		return

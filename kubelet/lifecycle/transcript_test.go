@@ -119,6 +119,8 @@ func (w *world) command(f []string) error {
 		}
 	case "hold": // hold on|off: no sandbox may be made
 		w.in.HoldSandbox = map[string]string{"on": "not verified"}[arg(1)]
+	case "devices": // the pod has some
+		w.in.HoldsDevices = true
 	case "runtime-loses-all":
 		w.in.Containers, w.in.Sandboxes = nil, nil
 	case "evict":
@@ -265,6 +267,8 @@ func (w *world) do(a lifecycle.Action) bool {
 				w.end(i, 137)
 			}
 		}
+	case lifecycle.ReleaseDevices:
+		w.in.HoldsDevices = false
 	case lifecycle.Resize:
 		if a.ID == "" {
 			w.in.PodUnactuated = false

@@ -92,6 +92,8 @@ type Input struct {
 	// PendingResize is why the node does not grant the resources in the spec;
 	// nil if it does.
 	PendingResize *Rejection
+	// HoldsDevices is set while the pod has devices that must be released.
+	HoldsDevices bool
 	// Gone is set once the API has no such pod any more.
 	Gone bool
 	// Busy is set while earlier actions other than kills are running.
@@ -150,6 +152,9 @@ const (
 	Resize Op = "resize"
 	// Remove removes the exited container ID.
 	Remove Op = "remove"
+	// ReleaseDevices takes back the devices of a pod that has ended, and has its
+	// ResourceClaims unprepared.
+	ReleaseDevices Op = "release-devices"
 	// ReleaseVolumes unmounts the volumes of a finished pod. Other pods may
 	// wait for them, and volumes in memory take the node's.
 	ReleaseVolumes Op = "release-volumes"

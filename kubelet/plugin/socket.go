@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 )
 
 // redialMax is the longest pause between two attempts to reach a plugin; gRPC's own is two minutes.
@@ -27,6 +28,12 @@ func Dial(socket string) (*grpc.ClientConn, error) {
 		return nil, fmt.Errorf("open socket %s: %w", socket, err)
 	}
 	return conn, nil
+}
+
+// DescribeFailure returns the error of a call of a plugin for users to read. It has no gRPC code:
+// the kubelet would take a NotFound for the runtime's, and that for success.
+func DescribeFailure(call string, err error) error {
+	return fmt.Errorf("%s: %s", call, status.Convert(err).Message())
 }
 
 // Serve serves the services that register adds on a unix socket, until ctx ends. Only who may

@@ -25,6 +25,7 @@ type ContainerInput struct {
 	Env      *Env
 	Mounts   []*runtimeapi.Mount
 	Devices  []*runtimeapi.Device
+	Edits    *DeviceEdits // may be nil
 	Node     Node
 	// Target is the id of the container whose process namespace this one joins;
 	// empty except for ephemeral containers with a target.
@@ -43,9 +44,7 @@ func MakeContainer(in ContainerInput) (*runtimeapi.ContainerConfig, error) {
 	if in.Target != "" {
 		sc.NamespaceOptions.Pid, sc.NamespaceOptions.TargetId = runtimeapi.NamespaceMode_TARGET, in.Target
 	}
-	for _, m := range in.Mounts { // files have the same owners inside and outside
-		m.UidMappings, m.GidMappings = userns.Mapping(in.Node.FirstID), userns.Mapping(in.Node.FirstID)
-	}
+	in.Env.addDeviceEnv(in.Edits)
 	cfg := &runtimeapi.ContainerConfig{
 		Metadata:    &runtimeapi.ContainerMetadata{Name: c.Name, Attempt: uint32(in.Attempt)},
 		Image:       &runtimeapi.ImageSpec{Image: in.ImageRef, UserSpecifiedImage: c.Image},
@@ -61,6 +60,10 @@ func MakeContainer(in ContainerInput) (*runtimeapi.ContainerConfig, error) {
 			Resources:       in.Node.Tuning.Apply(ContainerResources(in.Pod, c, in.Node.Memory, in.Node.Unified)),
 			SecurityContext: sc,
 		},
+	}
+	addDeviceFiles(cfg, in.Edits)
+	for _, m := range cfg.Mounts { // files have the same owners inside and outside
+		m.UidMappings, m.GidMappings = userns.Mapping(in.Node.FirstID), userns.Mapping(in.Node.FirstID)
 	}
 	if len(c.Command) > 0 {
 		cfg.Command = expandAll(c.Command, in.Env.values)
