@@ -21,6 +21,7 @@ import (
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/csi"
 	"skein.dev/skein/kubelet/images"
+	"skein.dev/skein/kubelet/localapi"
 	"skein.dev/skein/kubelet/pinning"
 	"skein.dev/skein/kubelet/podstatus"
 	"skein.dev/skein/kubelet/spec"
@@ -37,6 +38,7 @@ type Kubelet struct {
 	volumes      *volume.Set
 	csi          *csi.Plugins
 	devices      *podDevices
+	podsAPI      localapi.Pods
 	users        *userns.Ranges
 	objects      *objectReader
 	status       *podstatus.Writer
@@ -112,7 +114,7 @@ func New(cfg Config) (*Kubelet, error) {
 		return nil, err
 	}
 	k.node.evictions, k.evictions.images.Policy = k.evictions, cfg.imageCollection()
-	if err := k.divideMachine(); err != nil {
+	if err := k.divideMachine(k.devices.plugins); err != nil {
 		return nil, err
 	}
 	core := cfg.Kit.Informers.Core().V1()
@@ -206,6 +208,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 		wg.Go(func() { k.references.waitUntilWatchesEnd(ctx) })
 	}
 	k.workers.startAll(ctx, &wg)
+	k.serveSockets(ctx, &wg)
 	events, state := make(chan types.UID), make(chan bool)
 	wg.Go(func() { k.streamRuntimeEvents(ctx, events, state) })
 	wg.Go(func() { k.watchRuntime(ctx, events, state) })

@@ -38,6 +38,8 @@ type nodeSyncer struct {
 	evictions     *evictionManager
 	volumesInUse  func() ([]corev1.UniqueVolumeName, error)
 
+	setDeviceCapacity func(*corev1.NodeStatus)
+
 	check chan checkResult // of the runtime check that is under way; nil: none is
 
 	mu           sync.Mutex // guards the fields below
@@ -300,6 +302,7 @@ func (n *nodeSyncer) setNodeStatus(node *corev1.Node) {
 		Capacity: n.nodeCapacity(), Allocatable: n.nodeAllocatable(), Runtime: n.state.health, Images: n.images,
 		Pressure: n.evictions.nodeConditions(), NotReady: notReady,
 	}.Apply(&node.Status, time.Now())
+	n.setDeviceCapacity(&node.Status)
 	if used, err := n.volumesInUse(); err == nil { // otherwise keep the old list: no volume is detached then
 		node.Status.VolumesInUse = used
 	}

@@ -6,6 +6,7 @@ import (
 
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
+	"skein.dev/skein/kubelet/localapi"
 	"skein.dev/skein/kubelet/plugin"
 )
 
@@ -18,7 +19,26 @@ func (k *Kubelet) runPlugins(ctx context.Context) error {
 	wg.Go(func() { k.csi.Run(ctx) })
 	wg.Go(func() { k.devices.claims.Run(ctx) })
 	return plugin.Registry{RootDir: k.cfg.RootDir, Log: k.log, Handlers: map[string]plugin.Handler{
-		registration.CSIPlugin: k.csi.Register,
-		registration.DRAPlugin: k.devices.claims.Register,
+		registration.CSIPlugin:    k.csi.Register,
+		registration.DRAPlugin:    k.devices.claims.Register,
+		registration.DevicePlugin: k.devices.plugins.Register,
 	}}.Run(ctx)
+}
+
+// serveSockets starts to serve device plugins and the agents on the machine, until ctx ends. Pods
+// run without these sockets, so one that fails does not end the kubelet.
+func (k *Kubelet) serveSockets(ctx context.Context, wg *sync.WaitGroup) {
+	k.podsAPI.List = k.listLocalPods
+	resources := &localapi.PodResources{ListPods: k.listLocalPods, Assignments: assignments{k}}
+	for name, serve := range map[string]func() error{
+		"device-plugins": func() error { return k.devices.plugins.Run(ctx) },
+		"pod-resources":  func() error { return resources.Run(ctx, k.cfg.RootDir) },
+		"pods-api":       func() error { return k.podsAPI.Run(ctx, k.cfg.RootDir) },
+	} {
+		wg.Go(func() {
+			if err := serve(); err != nil {
+				k.log.ErrorContext(ctx, "socket not served", "name", name, "err", err)
+			}
+		})
+	}
 }

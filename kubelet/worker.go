@@ -249,6 +249,7 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 		}
 		return now.Add(time.Second), false // without knowing what runs, any action could be wrong
 	}
+	defer w.k.podsAPI.WakeWatchers()
 	defer w.measureSync(now, len(sandboxes) == 0)
 	w.mu.Lock()
 	pod, gone, dirty := w.pod, w.gone, w.referencesChanged
