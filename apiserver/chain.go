@@ -41,6 +41,7 @@ func (s *Server) longRunning() genericapirequest.LongRunningRequestCheck {
 // timeouts, tracing, latency tracking and audit cost a third of a create.
 func (s *Server) buildHandlerChain(api http.Handler, c *genericapiserver.Config) http.Handler {
 	h := withFence(s.fastPath.wrapHandler(s.serveOpenAPI(s.refuseCustomProtobuf(api, c.Serializer))))
+	h = s.checkPatchedQuantities(h, c.Serializer, c.MaxRequestBodyBytes)
 	h = oldversions.Convert(h, s.objects, c.Serializer, c.MaxRequestBodyBytes)
 	h = genericapifilters.WithAuthorization(h, c.Authorization.Authorizer, c.Serializer)
 	h = s.withSelfAuthorizingHandlers(h)

@@ -3,6 +3,7 @@ package admit
 import (
 	"context"
 	"iter"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -17,6 +18,7 @@ import (
 	"k8s.io/apiserver/pkg/admission"
 	vpav1 "k8s.io/autoscaler/vertical-pod-autoscaler/pkg/apis/autoscaling.k8s.io/v1"
 
+	"skein.dev/skein/api/quantity"
 	"skein.dev/skein/api/vertical"
 )
 
@@ -58,10 +60,14 @@ func (c Config) applyRecommendation(_ context.Context, a admission.Attributes) e
 // checkVerticalAutoscaler refuses an autoscaler that could not be carried out.
 func (c Config) checkVerticalAutoscaler(_ context.Context, a admission.Attributes) error {
 	u, ok := a.GetObject().(*unstructured.Unstructured)
-	if r := vertical.Resource(); !ok || !isResource(a, r.Group, r.Resource, "") {
+	if r := vertical.Resource(); !ok || !isResource(a, r.Group, r.Resource, a.GetSubresource()) {
 		return nil
 	}
-	if old, ok := a.GetOldObject().(*unstructured.Unstructured); ok && old != nil && equality.Semantic.DeepEqual(old.Object["spec"], u.Object["spec"]) {
+	text, _ := u.MarshalJSON() // it was decoded from JSON
+	if err := quantity.NewLayout(reflect.TypeFor[vertical.Autoscaler]()).CheckJSON(text); err != nil {
+		return admission.NewForbidden(a, err)
+	}
+	if old, ok := a.GetOldObject().(*unstructured.Unstructured); a.GetSubresource() != "" || ok && old != nil && equality.Semantic.DeepEqual(old.Object["spec"], u.Object["spec"]) {
 		return nil
 	}
 	v := &vertical.Autoscaler{}

@@ -3,6 +3,7 @@ package registry
 import (
 	"context"
 	"log/slog"
+	"reflect"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -15,6 +16,7 @@ import (
 	"k8s.io/apiserver/pkg/storage/value"
 	"k8s.io/client-go/tools/cache"
 
+	"skein.dev/skein/api/quantity"
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/apiserver/storage"
 )
@@ -99,7 +101,8 @@ func (o *Options) Metadata(r schema.GroupResource, kind metav1.TypeMeta) *storag
 // Typed returns a storage for reading the objects of a custom resource into a Go type.
 func (o *Options) Typed(r schema.GroupResource, newObject func() runtime.Object) (*storage.Storage, error) {
 	c, unknown := o.storageConfig(r, keyPrefix(r)), runtime.NewScheme() // what no scheme knows is decoded as it is
-	c.Codec, c.New = json.NewSerializerWithOptions(json.DefaultMetaFactory, unknown, unknown, json.SerializerOptions{}), newObject
+	codec := json.NewSerializerWithOptions(json.DefaultMetaFactory, unknown, unknown, json.SerializerOptions{})
+	c.Codec, c.New = quantityCheckingCodec{codec, quantity.NewLayout(reflect.TypeOf(newObject()))}, newObject
 	return storage.New(c)
 }
 

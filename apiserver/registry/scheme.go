@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"sync"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
@@ -27,6 +28,8 @@ type Scheme struct {
 	// External holds only served versions. OpenAPI takes its names from it.
 	External *runtime.Scheme
 	Codecs   serializer.CodecFactory
+
+	layouts sync.Map // kind → []*quantity.Layout, of those that were written
 }
 
 // subresourceTypes returns types of requests that no kind declares.

@@ -18,9 +18,9 @@ import (
 
 // Wire returns the serializer of requests and responses. It refuses protobuf
 // with strings that are not UTF-8: JSON would change them, and clients in other
-// languages could not read a list with such an object.
+// languages could not read a list with such an object. And it refuses vast quantities.
 func (s *Scheme) Wire() runtime.NegotiatedSerializer {
-	w := wire{CodecFactory: s.Codecs, infos: slices.Clone(s.Codecs.SupportedMediaTypes())}
+	w := wire{CodecFactory: s.Codecs, scheme: s, infos: slices.Clone(s.Codecs.SupportedMediaTypes())}
 	for i, info := range w.infos {
 		if p, ok := info.Serializer.(*protobuf.Serializer); ok {
 			w.infos[i].Serializer, w.infos[i].StrictSerializer = utf8Protobuf{p}, utf8Protobuf{p} // strict decoding is the same in protobuf
@@ -32,7 +32,8 @@ func (s *Scheme) Wire() runtime.NegotiatedSerializer {
 type wire struct {
 	serializer.CodecFactory
 
-	infos []runtime.SerializerInfo
+	scheme *Scheme
+	infos  []runtime.SerializerInfo
 }
 
 // SupportedMediaTypes implements runtime.NegotiatedSerializer.
@@ -40,21 +41,41 @@ func (w wire) SupportedMediaTypes() []runtime.SerializerInfo { return w.infos }
 
 // DecoderToVersion implements runtime.NegotiatedSerializer.
 func (w wire) DecoderToVersion(d runtime.Decoder, gv runtime.GroupVersioner) runtime.Decoder {
-	return versionedDecoder{w.CodecFactory.DecoderToVersion(d, gv)}
+	return versionedDecoder{w.CodecFactory.DecoderToVersion(d, gv), w.scheme}
 }
 
-// versionedDecoder gives upstream's error for objects in a version that the API
-// once had.
-type versionedDecoder struct{ runtime.Decoder }
+// versionedDecoder refuses vast quantities, and gives upstream's error for objects in a version
+// that the API once had.
+type versionedDecoder struct {
+	runtime.Decoder
+
+	scheme *Scheme
+}
 
 // Decode implements runtime.Decoder.
 func (v versionedDecoder) Decode(data []byte, defaults *schema.GroupVersionKind, into runtime.Object) (runtime.Object, *schema.GroupVersionKind, error) {
+	if err := v.scheme.CheckQuantities(data, v.listExpectedKinds(defaults, into)...); err != nil {
+		return nil, defaults, err
+	}
 	obj, gvk, err := v.Decoder.Decode(data, defaults, into)
 	if runtime.IsNotRegisteredError(err) && gvk != nil && defaults != nil && clientscheme.Scheme.Recognizes(*gvk) {
 		err = fmt.Errorf("the API version in the data (%s) does not match the expected API version (%s)",
 			gvk.GroupVersion(), defaults.GroupVersion())
 	}
 	return obj, gvk, err
+}
+
+func (v versionedDecoder) listExpectedKinds(defaults *schema.GroupVersionKind, into runtime.Object) (kinds []string) {
+	if defaults != nil {
+		kinds = append(kinds, defaults.Kind)
+	}
+	if into != nil {
+		registered, _, _ := v.scheme.ObjectKinds(into) // the API's handlers decode into no other
+		for _, gvk := range registered {
+			kinds = append(kinds, gvk.Kind)
+		}
+	}
+	return kinds
 }
 
 // utf8Protobuf decodes protobuf and refuses strings that are not UTF-8.

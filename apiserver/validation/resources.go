@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	resourcehelper "k8s.io/component-helpers/resource"
+
+	"skein.dev/skein/api/quantity"
 )
 
 // resourceNameRule validates the name of a resource.
@@ -158,7 +160,7 @@ func (c *podCheck) checkRequirements(path *field.Path, r *corev1.ResourceRequire
 // isWholePages reports whether an amount is a multiple of the resource's page
 // size.
 func isWholePages(name corev1.ResourceName, q resource.Quantity) bool {
-	size, err := resource.ParseQuantity(strings.TrimPrefix(string(name), corev1.ResourceHugePagesPrefix))
+	size, err := quantity.Parse(strings.TrimPrefix(string(name), corev1.ResourceHugePagesPrefix))
 	if err != nil || size.Sign() < 1 || size.MilliValue()%1000 != 0 {
 		return false
 	}

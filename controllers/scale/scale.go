@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -18,16 +19,21 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
+
+	"skein.dev/skein/api/quantity"
 )
 
 // GetJSON sends a request and decodes its answer. Errors of the API keep their
-// status and their words.
+// status and their words. The answer may be an adapter's, or a custom resource: a vast quantity is an error.
 func GetJSON(ctx context.Context, r *rest.Request, into any) error {
 	result := r.SetHeader("Accept", "application/json").Do(ctx)
 	if err := result.Error(); err != nil {
 		return err
 	}
 	raw, _ := result.Raw() // its error is that above
+	if err := quantity.NewLayout(reflect.TypeOf(into)).CheckJSON(raw); err != nil {
+		return fmt.Errorf("decode answer: %w", err)
+	}
 	if err := json.Unmarshal(raw, into); err != nil {
 		return fmt.Errorf("decode answer: %w", err)
 	}

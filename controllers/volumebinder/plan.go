@@ -5,9 +5,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
+
+	"skein.dev/skein/api/quantity"
 )
 
 // noProvisioner is the provisioner of classes whose volumes are created by
@@ -182,7 +183,7 @@ func DecideVolume(v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClai
 // resizer has noted that the file system has not grown with the volume yet, it is the old one:
 // the kubelet then completes the expansion.
 func UsableCapacity(v *corev1.PersistentVolume) corev1.ResourceList {
-	if size, err := resource.ParseQuantity(v.Annotations["volume.alpha.kubernetes.io/pre-resize-capacity"]); err == nil {
+	if size, err := quantity.Parse(v.Annotations["volume.alpha.kubernetes.io/pre-resize-capacity"]); err == nil {
 		return corev1.ResourceList{corev1.ResourceStorage: size}
 	}
 	return v.Spec.Capacity

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	meshv1 "skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/quantity"
 	"skein.dev/skein/controllers/nodegroup/plan"
 )
 
@@ -134,8 +136,9 @@ func (s *session) fetchTemplate(ctx context.Context) *corev1.Node {
 	if code := status.Code(s.err); code != codes.Unavailable && code != codes.DeadlineExceeded {
 		s.err = nil
 	}
+	layout := quantity.NewLayout(reflect.TypeFor[corev1.Node]())
 	for _, field := range []int{2, 1} { // nodeBytes; before 1.35 nodeInfo, which has the same bytes
-		if raw, node := reply.readLastValue(field), (&corev1.Node{}); len(raw) > 0 && node.Unmarshal(raw) == nil {
+		if raw, node := reply.readLastValue(field), (&corev1.Node{}); len(raw) > 0 && layout.CheckProtobuf(raw) == nil && node.Unmarshal(raw) == nil {
 			return node
 		}
 	}
