@@ -26,7 +26,7 @@ func (s *Server) addSubresources(put putStorage) error {
 			put(gv, path, st)
 		}
 	}
-	core := corev1.SchemeGroupVersion
+	core, proxies := corev1.SchemeGroupVersion, &podrest.ProxyBudget{}
 	put(core, "componentstatuses", s.newComponentStatusREST())
 	if r := s.resources["/services"]; r != nil {
 		served, err := s.services.REST(r)
@@ -34,13 +34,16 @@ func (s *Server) addSubresources(put putStorage) error {
 			return err
 		}
 		put(core, "services", served)
-		put(core, "services/proxy", podrest.ServiceProxy(s.objects))
+		put(core, "services/proxy", podrest.ServiceProxy(s.objects, proxies))
 	}
 	if r := s.resources["/serviceaccounts"]; r != nil && s.tokens != nil {
 		put(core, "serviceaccounts/token", s.tokens.REST(r.Store))
 	}
 	if r := s.resources["/pods"]; r != nil {
-		pods := &podrest.Pods{Store: r.Store, Node: s.objects.Node, TLS: s.cfg.Kubelet.TLS, CA: s.cfg.Kubelet.CA, Port: s.cfg.Kubelet.Port, Authorizer: s.access.Authorizer}
+		pods := &podrest.Pods{
+			Store: r.Store, Node: s.objects.Node, TLS: s.cfg.Kubelet.TLS, CA: s.cfg.Kubelet.CA, Port: s.cfg.Kubelet.Port,
+			Authorizer: s.access.Authorizer, Proxies: proxies,
+		}
 		for path, st := range pods.Storages() {
 			put(core, path, st)
 		}

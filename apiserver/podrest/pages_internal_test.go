@@ -22,7 +22,7 @@ func TestAProxiedPageIsBoundedByItsTrueSize(t *testing.T) {
 			_ = page.Close()
 		}))
 		u, _ := url.Parse(pod.URL)
-		rewriter := &proxy.Transport{RoundTripper: pageLimiter{pod.Client().Transport}}
+		rewriter := &proxy.Transport{RoundTripper: pageLimiter{pod.Client().Transport, &proxyShare{budget: &ProxyBudget{}}}}
 		resp, err := rewriter.RoundTrip(&http.Request{URL: u, Header: http.Header{"Accept-Encoding": {"gzip"}}})
 		if err == nil {
 			if page, _ := io.ReadAll(resp.Body); len(page) != size {

@@ -35,6 +35,8 @@ type Pods struct {
 	Port int32
 	// Authorizer authorizes streams that begin with a GET request.
 	Authorizer authorizer.Authorizer
+	// Proxies is shared with [ServiceProxy].
+	Proxies *ProxyBudget
 }
 
 // Storages returns the REST storages by path.
@@ -47,7 +49,7 @@ func (p *Pods) Storages() map[string]rest.Storage {
 		"pods/attach":      &stream{Pods: p, kind: attach},
 		"pods/portforward": &stream{Pods: p, kind: forward},
 		"pods/proxy": &proxied{
-			options: func() runtime.Object { return &corev1.PodProxyOptions{} }, locate: p.locatePod,
+			options: func() runtime.Object { return &corev1.PodProxyOptions{} }, locate: p.locatePod, budget: p.Proxies,
 		},
 	}
 }

@@ -286,7 +286,7 @@ func TestAServiceIsProxiedToItsPodsAlone(t *testing.T) {
 	} {
 		s := podrest.ServiceProxy(endpoints{discoveryv1.Endpoint{
 			Addresses: []string{row.address}, TargetRef: row.target, Conditions: discoveryv1.EndpointConditions{Ready: new(true)},
-		}})
+		}}, &podrest.ProxyBudget{})
 		_, err := s.(rest.Connecter).Connect(in(t), "web", &corev1.ServiceProxyOptions{}, nil)
 		if (err == nil) != row.proxied {
 			t.Errorf("%s: got %v, want it proxied: %t", row.rule, err, row.proxied)

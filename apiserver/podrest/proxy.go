@@ -42,6 +42,7 @@ type proxied struct {
 	// locate returns the address of id, which has the form "name", "name:port"
 	// or "scheme:name:port".
 	locate func(ctx context.Context, id string) (*url.URL, error)
+	budget *ProxyBudget
 }
 
 var _ rest.Connecter = (*proxied)(nil)
@@ -74,7 +75,7 @@ func (p *proxied) Connect(ctx context.Context, id string, options runtime.Object
 	default:
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("unknown options %T", options))
 	}
-	return newProxyHandler(u, r), nil
+	return p.budget.newProxyHandler(u, newPodTransport(), r), nil
 }
 
 // errNotProxied refuses loopback and link-local addresses. Users write the
@@ -109,14 +110,33 @@ func checkDialedAddress(_, address string, _ syscall.RawConn) error {
 	return nil
 }
 
-func newProxyHandler(u *url.URL, r rest.Responder) http.Handler {
-	transport := &http.Transport{
+func newPodTransport() http.RoundTripper {
+	return &http.Transport{
 		DialContext:         (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second, Control: checkDialedAddress}).DialContext,
-		TLSHandshakeTimeout: 10 * time.Second, DisableKeepAlives: true,
+		TLSHandshakeTimeout: 10 * time.Second, DisableKeepAlives: true, MaxResponseHeaderBytes: maxAnswerHeader,
 		// Nothing says which certificate a pod should have; upstream checks none.
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // see above
 	}
-	return proxy.NewUpgradeAwareHandler(u, pageLimiter{transport}, true, false, proxy.NewErrorResponder(r))
+}
+
+// newProxyHandler proxies a request to u within the budget, and rewrites the links of pages.
+func (b *ProxyBudget) newProxyHandler(u *url.URL, transport http.RoundTripper, r rest.Responder) http.Handler {
+	return b.admitRequests(r, func(share *proxyShare) http.Handler {
+		return boundUpgrades(proxy.NewUpgradeAwareHandler(u, pageLimiter{transport, share}, true, false, proxy.NewErrorResponder(r)))
+	})
+}
+
+// admitRequests serves each request for which the budget has room by a handler of its own.
+func (b *ProxyBudget) admitRequests(r rest.Responder, newHandler func(*proxyShare) http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		share := &proxyShare{budget: b, namespace: request.NamespaceValue(req.Context())}
+		if err := share.takeBytes(requestBytes); err != nil {
+			r.Error(err)
+			return
+		}
+		defer share.releaseAll()
+		newHandler(share).ServeHTTP(w, req)
+	})
 }
 
 // locatePod returns the address of a pod from its status.
@@ -149,10 +169,11 @@ func (p *Pods) locatePod(ctx context.Context, id string) (*url.URL, error) {
 }
 
 // ServiceProxy serves services/proxy.
-func ServiceProxy(s Services) rest.Storage {
+func ServiceProxy(s Services, budget *ProxyBudget) rest.Storage {
 	return &proxied{
 		options: func() runtime.Object { return &corev1.ServiceProxyOptions{} },
 		locate:  func(ctx context.Context, id string) (*url.URL, error) { return locateService(ctx, s, id) },
+		budget:  budget,
 	}
 }
 

@@ -115,7 +115,8 @@ func (s *stream) Connect(ctx context.Context, name string, options runtime.Objec
 	if s.kind == forward {
 		return apiproxy.NewTranslatingHandler(h, apiproxy.NewTunnelingHandler(h), wsstream.IsWebSocketRequestWithTunnelingProtocol), nil
 	}
-	translate := apiproxy.NewStreamTranslatorHandler(u, s.newKubeletTransport(), 0, translatorOptions(options))
+	u, transport := newUpgradeTransport(u, s.newKubeletTransport())
+	translate := apiproxy.NewStreamTranslatorHandler(u, transport, 0, translatorOptions(options))
 	return apiproxy.NewTranslatingHandler(h, translate, wsstream.IsWebSocketRequestWithStreamCloseProtocol), nil
 }
 
@@ -178,7 +179,7 @@ func (p *Pods) newKubeletHandler(u *url.URL, upgrade bool, r rest.Responder) htt
 		// The kubelet authorizes this server's certificate, not the user.
 		req = req.Clone(req.Context())
 		req.Header.Del("Authorization")
-		h.ServeHTTP(w, req)
+		boundUpgrades(h).ServeHTTP(w, req)
 	})
 }
 
@@ -190,7 +191,7 @@ func (p *Pods) newKubeletTransport() http.RoundTripper {
 	return &http.Transport{
 		TLSClientConfig:     own,
 		DialContext:         (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}).DialContext,
-		TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true, DisableKeepAlives: true,
+		TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true, DisableKeepAlives: true, MaxResponseHeaderBytes: maxAnswerHeader,
 	}
 }
 
@@ -355,10 +356,11 @@ func (n *nodeProxy) Connect(ctx context.Context, name string, options runtime.Ob
 	if port != "" && port != u.Port() { // another server on the node
 		u.Scheme, u.Host = scheme, net.JoinHostPort(u.Hostname(), port)
 		u.Path = utilnet.JoinPreservingTrailingSlash(u.Path, o.Path)
-		return newProxyHandler(u, r), nil
+		return n.Proxies.newProxyHandler(u, newPodTransport(), r), nil
 	}
-	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+	toKubelet := http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		u.Path, u.RawQuery = "/"+strings.TrimPrefix(o.Path, "/"), req.URL.RawQuery
 		n.newKubeletHandler(u, false, r).ServeHTTP(w, req)
-	}), nil
+	})
+	return n.Proxies.admitRequests(r, func(*proxyShare) http.Handler { return toKubelet }), nil
 }
