@@ -44,6 +44,9 @@ const (
 	// with more of them open another connection; a stranger cannot make much
 	// of one.
 	maxStreams = 100
+	// maxHeader bounds a request's URL and header. Split into short fields they take up to 40 times
+	// their size in memory. maxFrame is the least that HTTP/2 allows: nine bytes have a frame's room made.
+	maxHeader, maxFrame = 256 << 10, 16 << 10
 )
 
 // Server is one peer's API server.
@@ -175,9 +178,9 @@ func (s *Server) serveListener(ctx context.Context) error {
 		Handler:           s.handler,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       90 * time.Second,
-		MaxHeaderBytes:    1 << 20,
+		MaxHeaderBytes:    maxHeader,
 		ErrorLog:          newHTTPErrorLog(s.cfg.Log),
-		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams},
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: maxFrame},
 		TLSConfig:         s.newTLSConfig(),
 	}
 	if s.cfg.WrapListener != nil {

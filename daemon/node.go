@@ -125,6 +125,7 @@ func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 	}
 	if n.proxy, err = proxy.New(proxy.Config{
 		Kit: kit, Backend: backend, Mode: string(n.datapath.Proxy), View: n.view, Own: dnsAddrs, Reserved: n.reservedAddresses(), Ports: &n.hostPorts, Listeners: n.listForeignListeners,
+		Listen: n.listenForStrangers, Metrics: func(ctx context.Context) (net.Listener, error) { return n.listenForStrangers(ctx, proxy.MetricsPort) },
 	}); err != nil {
 		return err
 	}
@@ -137,7 +138,7 @@ func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 	if n.dns, err = dnsaddon.New(dnsaddon.Config{
 		Kit: kit, Domain: n.ClusterDomain, Addresses: dnsAddrs, View: n.view, Metrics: fmt.Sprintf(":%d", apiserver.DNSMetricsPort),
 		PodRanges: n.ClusterCIDRs, Outside: dnsaddon.Outside{Clients: n.DNSClients, Addresses: n.Addresses},
-		Given: n.sockets, Relieve: n.relieveStandby, Limit: link.NewClients(maxNameClients, maxNameClients).Limit,
+		Given: n.sockets, Relieve: n.relieveStandby, Limit: link.NewClients(maxNameClients, maxNameClients).Limit, LimitMetrics: n.clients.Limit,
 	}); err != nil {
 		return err
 	}

@@ -30,12 +30,12 @@ func (p *peer) authorizeNodeAPI(r *http.Request) error {
 
 // knowClient keeps the connection that u has from the address. Administrators
 // have no limit, so that they get in when other users have exhausted theirs.
-func (p *peer) knowClient(remoteAddr string, u user.Info) {
+func (n *node) knowClient(remoteAddr string, u user.Info) {
 	name := u.GetName()
 	if slices.Contains(u.GetGroups(), user.SystemPrivilegedGroup) {
 		name = ""
 	}
-	p.clients.Know(remoteAddr, name)
+	n.clients.Know(remoteAddr, name)
 }
 
 // nodeRights are the subresources of nodes that open a path of the node API

@@ -150,7 +150,7 @@ func (p *peer) openPort(ctx context.Context) error {
 	p.feed = &network.Feed{}
 	p.membership = &membership{networkFeed: p.feed, isNewKey: p.isNewKey, witnessesChanged: make(chan struct{}, 1), log: p.log.With("component", "membership")}
 	address := net.JoinHostPort("", strconv.Itoa(p.Port))
-	p.clients = link.NewClients(0, 0)
+	p.clients = link.NewAPIClients()
 	port, err := link.Open(ctx, link.Config{
 		Address: address, Credentials: p.linkCredentials(), Protocols: p.servedProtocols(), Clients: p.clients, Log: p.log.With("component", "link"),
 	})
@@ -249,7 +249,7 @@ func (p *peer) makeAPI(context.Context) error {
 	promQL, queryMetrics := p.makeMonitorAPI()
 	p.api, err = apiserver.New(apiserver.Config{
 		Peer: p.record.Name, Store: p.store, CheckDisk: p.store.CheckDisk, CheckClock: p.store.CheckClock, Kinds: kinds.All(),
-		Listener: p.port.API(), WrapListener: p.serveBrowsers,
+		Listener: p.port.API(), WrapListener: func(api http.Handler) http.Handler { return p.clients.ChargeRequests(p.serveBrowsers(api)) },
 		TLS:      p.toClients(identity.UseAPIServer),
 		ClientCA: p.keyring.trusted[identity.Clients], IsRevoked: p.membership.isRevoked, UntilRevoked: p.membership.untilRevoked,
 		ServiceAccountKey: p.keyring.Load().ServiceAccount,

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 
@@ -47,6 +48,15 @@ func (n *node) makeProxyBackend(own []netip.Addr) (_ proxy.Backend, err error) {
 	default:
 		return nft.New(table)
 	}
+}
+
+// listenForStrangers opens a port at which anybody may ask, within the bounds of the API's strangers.
+func (n *node) listenForStrangers(ctx context.Context, port uint16) (net.Listener, error) {
+	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", port))
+	if err != nil {
+		return nil, err
+	}
+	return n.clients.Limit(l), nil
 }
 
 // runProxy runs the proxy after it has removed what other modes have left.

@@ -90,7 +90,7 @@ func (w *worker) makeParts(ctx context.Context) error {
 	if w.listener, err = openForwarder(ctx, w.Port); err != nil {
 		return err
 	}
-	w.clients, w.feed = link.NewClients(0, 0), &network.Feed{}
+	w.clients, w.feed = link.NewAPIClients(), &network.Feed{}
 	w.peers = newFullPeers(w.record.Seeds)
 	w.forwarder = &apiForwarder{listener: w.listener, home: w.peers.findHome, log: w.log.With("component", "api"), conns: map[net.Conn]member.ServerID{}}
 	w.peers.name, w.peers.hello = w.record.Name, presence.Hello{Boot: rand.Text(), Version: w.version, Authorities: w.certs.keys().HashAuthorities()}

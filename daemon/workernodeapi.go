@@ -59,6 +59,7 @@ func (w *worker) newNodeAPI() (nodeAPI, error) {
 			if !ok {
 				return server.ErrUnauthenticated
 			}
+			w.knowClient(r.RemoteAddr, known.User)
 			if !byToken && known.User.GetName() == identity.KubeletClientUser {
 				return nil // an API server of the mesh needs no right that a user could delete
 			}

@@ -49,6 +49,8 @@ type Config struct {
 	Given []*os.File
 	// Limit bounds the TCP connections that are accepted; nil means no bound.
 	Limit func(net.Listener) net.Listener
+	// LimitMetrics bounds the clients of Metrics; nil: nothing does.
+	LimitMetrics func(net.Listener) net.Listener
 	// Relieve, if set, stops another process that may be answering on the same
 	// sockets. Run reads from them only once the index is filled, and calls
 	// Relieve then. It may block until ctx ends.

@@ -106,6 +106,9 @@ func (d *DNS) serveMetrics(ctx context.Context) {
 		d.log.WarnContext(ctx, "serving dns metrics failed", "err", err)
 		return
 	}
+	if d.cfg.LimitMetrics != nil {
+		l = d.cfg.LimitMetrics(l)
+	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", d.cfg.Kit.Metrics.Handler(d.counts))
 	if err := metrics.Serve(ctx, l, mux); err != nil {

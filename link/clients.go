@@ -3,6 +3,7 @@ package link
 import (
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -38,6 +39,8 @@ type Clients struct {
 	mu          sync.Mutex           // guards the fields below, and user and counted of each client
 	connsByUser map[string]int       // known connections by user
 	open        map[*clientConn]bool // all connections
+	spent       map[*clientConn]int  // bytes of strangers; nil for good: they have no budget
+	spentByAll  int
 }
 
 // NewClients returns bounds for so many strangers, and for so many clients in
@@ -78,13 +81,14 @@ func (c *Clients) Know(remoteAddr, user string) {
 func (c *Clients) reserveUserSlot(one *clientConn, user string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if one.counted || user != "" && int64(c.connsByUser[user]) >= min(maxOfUser, c.maxOpen/2) {
+	if one.counted.Load() || user != "" && int64(c.connsByUser[user]) >= min(maxOfUser, c.maxOpen/2) {
 		return false
 	}
 	if user != "" {
 		c.connsByUser[user]++
 	}
-	one.user, one.counted = user, true
+	one.user = user
+	c.markCountedLocked(one)
 	return true
 }
 
@@ -92,7 +96,7 @@ func (c *Clients) reserveUserSlot(one *clientConn, user string) bool {
 func (c *Clients) releaseUserSlot(one *clientConn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	one.counted = true
+	c.markCountedLocked(one)
 	delete(c.open, one)
 	if one.user == "" {
 		return
@@ -108,14 +112,15 @@ type clientConn struct {
 	limits         *Clients
 	leaveStrangers func() // out of the strangers
 	once           sync.Once
-	user           string // the user whose known connections include it; "": none
-	counted        bool   // it is known, or closed: no user is to count it any more
+	source         netip.Prefix
+	user           string      // the user whose known connections include it; "": none
+	counted        atomic.Bool // it is known, or closed: no user is to count it any more
 }
 
 // admitConn counts conn, or refuses it: then there are no files left for clients. A stranger that
 // is pushed out makes room for it.
 func (c *Clients) admitConn(conn net.Conn) (net.Conn, bool) {
-	one := &clientConn{Conn: conn, limits: c}
+	one := &clientConn{Conn: conn, limits: c, source: c.strangers.SourcePrefix(conn.RemoteAddr())}
 	c.openConns.Add(1)
 	c.admitting.Lock()
 	one.leaveStrangers = c.strangers.Enter(one)
@@ -127,7 +132,7 @@ func (c *Clients) admitConn(conn net.Conn) (net.Conn, bool) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !one.counted { // else it has been pushed out meanwhile
+	if !one.counted.Load() { // else it has been pushed out meanwhile
 		c.open[one] = true
 	}
 	return one, true

@@ -46,7 +46,7 @@ func NewByAddress(limit int) *Stage {
 // takes c out again.
 func (s *Stage) Enter(c net.Conn) (leave func()) {
 	s.mu.Lock()
-	p := heldConn{c, s.sourcePrefix(c.RemoteAddr())}
+	p := heldConn{c, s.SourcePrefix(c.RemoteAddr())}
 	s.conns = append(s.conns, p)
 	s.countBySource[p.source]++
 	var gone net.Conn
@@ -87,9 +87,9 @@ func (s *Stage) removeConnLocked(i int) net.Conn {
 	return p.Conn
 }
 
-// sourcePrefix returns the address that a connection comes from; of IPv6 its first bits.
+// SourcePrefix returns the address that a connection comes from; of IPv6 its first bits.
 // All that is neither IPv4 nor IPv6 counts as one source.
-func (s *Stage) sourcePrefix(a net.Addr) netip.Prefix {
+func (s *Stage) SourcePrefix(a net.Addr) netip.Prefix {
 	if a == nil {
 		return netip.Prefix{}
 	}
