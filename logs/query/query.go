@@ -254,6 +254,23 @@ func (p *Plan) MatchText(text []byte) bool {
 	return true
 }
 
+// MayMatchWithin reports whether data may contain a text that matches. One look at many encoded
+// lines is cheaper than one at each. It looks for what word filters cannot tell of: the texts of
+// line filters, and parts of words.
+func (p *Plan) MayMatchWithin(data []byte) bool {
+	for i, c := range p.Filters {
+		if !c.Regexp && !c.Not && !p.filters[i](data) {
+			return false
+		}
+	}
+	i := slices.IndexFunc(p.terms, func(t term) bool { return t.openStart || t.openEnd })
+	if i < 0 || hasColors(data) { // what looks like a color may begin between two texts
+		return true
+	}
+	p.folded = Fold(p.folded, data)
+	return bytes.Contains(p.folded, p.terms[i].text)
+}
+
 // WordHashes returns hashes that [AppendWordHashes] gives for every text that matches.
 func (p *Plan) WordHashes() []uint64 { return p.hashes }
 

@@ -102,3 +102,23 @@ func TestRegularExpressionsCannotTakeAllMemoryOrTime(t *testing.T) {
 		}
 	}
 }
+
+func TestNoChunkWithAMatchIsPassedOver(t *testing.T) {
+	for _, row := range []struct {
+		query query.Query
+		data  string
+		want  bool
+	}{
+		{query.Query{Words: "needl*"}, "hay\x06NEEDLE", true},
+		{query.Query{Words: "needl*"}, "hay\x03hay", false},
+		{query.Query{Words: "needl*"}, "\x0aNee\x1b[1mdle", true},
+		{query.Query{Words: "[1m*"}, "\x1b[1m begins a text of 27", true},
+		{query.Query{Filters: []query.Condition{{Value: "needle"}}}, "hay\x06NEEDLE", false},
+		{query.Query{Filters: []query.Condition{{Value: "hay", Not: true}, {Value: "^ne", Regexp: true}}}, "hay\x06needle", true},
+	} {
+		row.query.Kind = query.Streams
+		if plan, err := query.Compile(row.query); err != nil || plan.MayMatchWithin([]byte(row.data)) != row.want {
+			t.Errorf("%+v in %q: want %t; %v", row.query, row.data, row.want, err)
+		}
+	}
+}

@@ -41,7 +41,7 @@ func (p *Plan) NewResult() Result {
 	case Streams:
 		return &streamSet{plan: p, seen: map[record.Stream]bool{}}
 	case Counts:
-		return &counter{plan: p, groupOf: map[*record.Stream]*record.Stream{}, groups: map[record.Stream]*record.Stream{}, counts: map[cell]uint64{}}
+		return &counter{plan: p, groupOf: map[*record.Stream]*record.Stream{}, groups: map[record.Stream]*record.Stream{}, counts: map[cell]*uint64{}}
 	default:
 		return &topLines{limit: p.Limit, oldest: p.Oldest}
 	}
@@ -147,9 +147,14 @@ type counter struct {
 	plan    *Plan
 	groupOf map[*record.Stream]*record.Stream // a cache
 	groups  map[record.Stream]*record.Stream
-	counts  map[cell]uint64
+	counts  map[cell]*uint64
 	size    int
 	more    bool
+
+	// The count that was added to last. The next line nearly always has the same stream and span.
+	lastStream *record.Stream
+	lastBegin  int64
+	lastCount  *uint64
 }
 
 type cell struct {
@@ -176,9 +181,15 @@ func (c *counter) addCount(s *record.Stream, time int64, lines uint64) {
 	if c.more = c.size >= MaxResultBytes; c.more {
 		return
 	}
-	cells := len(c.counts)
-	c.counts[cell{c.findGroup(s), c.findBegin(time)}] += lines
-	c.size += (len(c.counts) - cells) * lineOverhead
+	if s != c.lastStream || time < c.lastBegin || time-c.lastBegin >= c.plan.Step {
+		at := cell{c.findGroup(s), c.findBegin(time)}
+		if c.counts[at] == nil {
+			c.counts[at] = new(uint64)
+			c.size += lineOverhead
+		}
+		c.lastStream, c.lastBegin, c.lastCount = s, at.begin, c.counts[at]
+	}
+	*c.lastCount += lines
 }
 
 func (c *counter) findGroup(s *record.Stream) *record.Stream {
@@ -206,7 +217,7 @@ func (c *counter) findGroup(s *record.Stream) *record.Stream {
 func (c *counter) Finish() (*record.Batch, bool) {
 	var b record.Batch
 	for at, count := range c.counts {
-		b.Add(record.Line{Stream: at.group, Time: at.begin, ID: count})
+		b.Add(record.Line{Stream: at.group, Time: at.begin, ID: *count})
 	}
 	return &b, c.more
 }

@@ -22,23 +22,25 @@ func isWordByte(c byte) bool { return c-'a' < 26 || c-'0' < 10 }
 func Fold(buf, text []byte) []byte {
 	const ones, high = 0x0101010101010101, 0x8080808080808080
 	buf = append(buf[:0], text...)
-	i := 0
-	for ; i+8 <= len(buf); i += 8 { // eight at a time: searches spend most of their time here
-		w := binary.LittleEndian.Uint64(buf[i:])
+	rest := buf
+	for ; len(rest) >= 8; rest = rest[8:] { // eight at a time: searches spend much of their time here
+		w := binary.LittleEndian.Uint64(rest)
 		low := w &^ high
 		upper := (low + (0x80-'A')*ones) &^ (low + (0x80-'Z'-1)*ones) &^ w & high
-		binary.LittleEndian.PutUint64(buf[i:], w|upper>>2)
+		binary.LittleEndian.PutUint64(rest, w|upper>>2)
 	}
-	for ; i < len(buf); i++ {
-		if buf[i]-'A' < 26 {
-			buf[i] += 'a' - 'A'
+	for i, c := range rest {
+		if c-'A' < 26 {
+			rest[i] += 'a' - 'A'
 		}
 	}
-	if bytes.IndexByte(buf, escape) < 0 {
+	if !hasColors(buf) {
 		return buf
 	}
 	return removeColors(buf)
 }
+
+func hasColors(text []byte) bool { return bytes.Contains(text, []byte{escape, '['}) }
 
 // removeColors works in place.
 func removeColors(text []byte) []byte {

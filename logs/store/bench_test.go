@@ -74,7 +74,8 @@ func BenchmarkADayOf100Pods(b *testing.B) {
 		{"streams", query.Query{Kind: query.Streams, Until: time.Now().UnixNano()}, benchPods},
 		{"part of a word in one namespace", query.Query{Words: "needl*", Namespace: "team-2"}, 1},
 		{"frequent words that never meet", query.Query{Words: "timeout served"}, 0},
-		{"histogram", query.Query{Kind: query.Counts, Since: begin.UnixNano(), Until: begin.UnixNano() + benchSeconds*1e9, Step: 60e9}, 1440},
+		{"line filter", query.Query{Filters: []query.Condition{{Value: "needle"}}}, 1},
+		{"histogram", query.Query{Kind: query.Counts, Since: begin.UnixNano(), Until: begin.UnixNano() + benchSeconds*1e9, Step: 60e9}, benchSeconds / 60},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			before := measureCPU(b)

@@ -218,13 +218,17 @@ func (r *blockReader) findFilter(c chunk) wordFilter {
 	return r.filters[c.filterOffset : c.filterOffset+c.filterSize]
 }
 
-// readChunk calls each for the lines of a chunk, whose texts are valid until the next call.
-func (r *blockReader) readChunk(c chunk, stream *record.Stream, each func(record.Line)) (err error) {
+// readChunk calls each for the lines of a chunk, whose texts are valid until the next call. If
+// isWanted is not nil, it can refuse them all by their encoded data.
+func (r *blockReader) readChunk(c chunk, stream *record.Stream, isWanted func([]byte) bool, each func(record.Line)) (err error) {
 	if r.raw, err = r.readPart(r.raw, c.offset, c.size); err != nil {
 		return err
 	}
 	if r.lines, err = r.codec.Decompress(r.lines, r.raw, maxChunkBytes); err != nil {
 		return err
+	}
+	if isWanted != nil && !isWanted(r.lines) {
+		return nil
 	}
 	return record.Decode(r.lines, []*record.Stream{stream}, func(l record.Line) bool { each(l); return true })
 }

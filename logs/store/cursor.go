@@ -123,7 +123,7 @@ func (s *Store) readBlock(b history.Block, each func(record.Line)) error {
 	for _, c := range r.chunks {
 		stream, err := record.ParseStream(string(c.stream))
 		if err == nil {
-			err = r.readChunk(c, stream, each)
+			err = r.readChunk(c, stream, nil, each)
 		}
 		if err := s.logDamage(b, err); err != nil {
 			return err

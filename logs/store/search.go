@@ -97,7 +97,7 @@ func (s *blockScan) searchBlock(ctx context.Context, b history.Block) error {
 		if words := s.plan.WordHashes(); len(words) > 0 && !r.findFilter(c).mayHaveAll(words) {
 			continue
 		}
-		err := r.readChunk(c, stream, func(l record.Line) {
+		err := r.readChunk(c, stream, s.plan.MayMatchWithin, func(l record.Line) {
 			if ctx.Err() == nil { // one line can take a second
 				s.plan.OfferLine(l, s.result)
 			}
