@@ -6,6 +6,7 @@
 #   provision/deps.sh        what `make build`, `make up` and `make test` need
 #   provision/deps.sh vm     what `make test-vm` needs as well
 #   provision/deps.sh browser  what `make browser` needs as well, beside Node.js
+#   provision/deps.sh syslog   the receiver that `make nightly` forwards logs to
 set -euo pipefail
 
 packages=(
@@ -22,6 +23,8 @@ if [[ ${1:-} == vm ]]; then
 	packages+=(qemu-system-x86)
 elif [[ ${1:-} == browser ]]; then
 	packages+=(chromium fonts-inter)
+elif [[ ${1:-} == syslog ]]; then
+	packages+=(rsyslog rsyslog-gnutls)
 fi
 
 if ! command -v go >/dev/null; then
