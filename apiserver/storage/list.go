@@ -41,7 +41,7 @@ func (s *Storage) GetList(ctx context.Context, key string, opts storage.ListOpti
 	if err != nil {
 		return err
 	}
-	p := listPage{s: s, opts: opts, items: items, coder: s.coder.Load(), addLive: s.newLiveFieldOverlay()}
+	p := listPage{s: s, opts: opts, coder: s.coder.Load(), addLive: s.newLiveFieldOverlay()}
 	if err := p.addItems(ctx, iterateKeys(view, prefix, from, opts.Recursive)); err != nil {
 		return err
 	}
@@ -53,8 +53,10 @@ func (s *Storage) GetList(ctx context.Context, key string, opts storage.ListOpti
 			return err
 		}
 	}
-	if items.IsNil() {
-		items.Set(reflect.MakeSlice(items.Type(), 0, 0))
+	// At once: a pod has over a kilobyte, and the garbage of growing the slice was half of a list's cost.
+	items.Set(reflect.MakeSlice(items.Type(), len(p.items), len(p.items)))
+	for i, obj := range p.items {
+		items.Index(i).Set(reflect.ValueOf(obj).Elem())
 	}
 	if err := s.versioner.UpdateList(list, uint64(view.Revision()), token, remaining); err != nil {
 		return err
@@ -139,7 +141,7 @@ type listPage struct {
 	s       *Storage
 	opts    storage.ListOptions
 	coder   *coder
-	items   reflect.Value
+	items   []runtime.Object
 	addLive func(runtime.Object) (runtime.Object, bool)
 	lastKey string // the last key that was read
 	more    bool   // the limit was reached before the last key
@@ -150,7 +152,7 @@ type listPage struct {
 func (p *listPage) addItems(ctx context.Context, all iter.Seq[*store.KeyValue]) error {
 	limit, looked := int(p.opts.Predicate.Limit), 0
 	for e := range all {
-		if limit > 0 && p.items.Len() >= limit {
+		if limit > 0 && len(p.items) >= limit {
 			p.more = true
 			break
 		}
@@ -169,7 +171,7 @@ func (p *listPage) addItems(ctx context.Context, all iter.Seq[*store.KeyValue]) 
 			continue
 		}
 		obj, _ = p.addLive(obj)
-		p.items.Set(reflect.Append(p.items, reflect.ValueOf(obj).Elem()))
+		p.items = append(p.items, obj)
 	}
 	return p.unreadableError()
 }
