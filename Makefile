@@ -66,13 +66,14 @@ sim: ## SEEDS=500 histories of simulated meshes under faults
 chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED=n has the same ones again
 	$(AS_BUILT) $(GO) run ./tests/chaos -minutes $(or $(MINUTES),30) $(if $(SEED),-seed $(SEED))
 
-nightly: test-vm clients ecosystem gateway conformance conformance-loadbalancer conformance-storage conformance-dra chaos browser ## what is too long for CI: run it before a release
+nightly: test-vm clients ecosystem gateway conformance conformance-loadbalancer conformance-storage conformance-dra chaos browser browser-large ## what is too long for CI: run it before a release
 	NIGHTLY=1 $(GOTEST) -run TestLargeMesh ./gossip
 	NIGHTLY=1 $(GOTEST) -timeout 10m -count 1 -run TestAHumanWhoIsWrong ./tests/e2e # it shows that the test of fencing would see two writers
 	$(AS_BUILT) $(GO) run ./tests/chaos -unfenced # and so would chaos
 	NIGHTLY=1 $(GOTEST) -timeout 40m -count 1 -run 'TheCurves|TheShop|WithAWitness|EnoughFullPeers|VirtualAddress|LogsOfADeadPeer|NodeGroup' ./tests/e2e
 	FIVE_PEERS=1 $(GOTEST) -timeout 15m -count 1 -run TestAnUpgradeLoses ./tests/e2e
 	NIGHTLY=1 $(GOTEST) -timeout 20m -count 1 -run TestPodNetwork ./tests/e2e # labs of their own: IPv6, dual-stack, a cloud, another CNI
+	./provision/deps.sh syslog && NIGHTLY=1 $(GOTEST) -count 1 -run TestRsyslog ./logs/forward
 	cd tests/logstores && $(GOTEST) -count 1 .
 	cd tests/promql && $(GOTEST) -count 1 .
 

@@ -4,14 +4,15 @@ import assert from 'node:assert/strict';
 import { after, afterEach, before, describe } from 'node:test';
 import { testAccess } from './access.js';
 import { closeBrowser, faults, openPage, signIn } from './browser.js';
-import { skein, startLab, stopLab } from './lab.js';
+import { fillLab, skein, startLab, stopLab } from './lab.js';
 import { testLooking, testMesh } from './looking.js';
 import { testWorking } from './working.js';
 
 describe('dashboard', () => {
   const person = {};
   before(async () => {
-    await startLab();
+    await startLab(3);
+    await fillLab();
     person.token = await skein('create', 'token', 'admin', '-n', 'kube-system');
     person.page = await openPage();
     await signIn(person.page, person.token);

@@ -1,6 +1,6 @@
-// A lab of three peers for the browser test. With LAB=DIR it takes one that runs, and leaves it running.
+// A lab for the browser tests. With LAB=DIR it takes one that runs, and leaves it running.
 import { execFile } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { Agent, request } from 'node:https';
 import { tmpdir } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -21,9 +21,9 @@ export const lab = (...args) => skein('lab', '--lab-dir', dir, ...args);
 /** How the test itself reaches p1, as the administrator: {origin, cert, key, agent}. */
 export const admin = {};
 
-/** Starts the lab and fills it. */
-export async function startLab() {
-  if (!process.env.LAB) await lab('up', '--peers', '3', '--images', fromRoot('build/images'));
+/** Starts a lab of so many peers. */
+export async function startLab(peers) {
+  if (!process.env.LAB) await lab('up', '--peers', `${peers}`, '--images', fromRoot('build/images'));
   process.env.KUBECONFIG = await lab('kubeconfig');
   const { clusters, users } = JSON.parse(await skein('config', 'view', '--raw', '--minify', '--context', 'p1', '-o', 'json'));
   const [{ cluster }, { user }] = [clusters[0], users[0]];
@@ -36,9 +36,20 @@ export async function startLab() {
     key,
     agent: new Agent({ ca, cert, key, servername: cluster['tls-server-name'], keepAlive: true, maxSockets: 16 }),
   });
+}
+
+/** Gives the lab the shop, its users, and pods that are in trouble. */
+export async function fillLab() {
   await skein('apply', '-f', fromRoot('tests/browser/cluster.yaml'), '-f', fromRoot('examples/shop/2-services.yaml'));
   await skein('wait', '-n', 'shop', '--for=condition=Ready', 'pod/hostile', '--timeout=3m');
   await skein('wait', '-n', 'shop', '--for=condition=Available', 'deployment/catalog', '--timeout=3m');
+}
+
+/** Returns the milliseconds of CPU that the daemon of p1 has used. */
+export async function readDaemonCPU() {
+  const { stdout } = await promisify(execFile)('pgrep', ['-f', `daemon --data-dir ${dir}/p1$`]);
+  const [user, system] = readFileSync(`/proc/${stdout.trim()}/stat`, 'utf8').split(' ').slice(13);
+  return 10 * user + 10 * system;
 }
 
 /** Takes the lab away, if it is the test's own. */

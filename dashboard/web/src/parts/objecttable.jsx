@@ -1,5 +1,5 @@
 // The table of any kind. It shows one page, so neither the document nor the requests grow with the list.
-import { useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 import { formatRowKey, readRowFigures } from '../api/figures.js';
 import { useLive } from '../api/live.js';
 import { readPage, scanTable } from '../api/tables.js';
@@ -86,6 +86,17 @@ function Pager({ page, before, onBack, onNext }) {
   );
 }
 
+/** Returns a function that gives scanTable its cache. Another filter takes over what was read; the same one reads anew. */
+function useScanCache(list) {
+  const last = useRef({});
+  const id = JSON.stringify([list.kind.id, list.namespace, list.selectors]);
+  return (filter) => {
+    const isKept = filter && last.current.id === id && last.current.filter !== filter;
+    last.current = { id, filter, cache: isKept ? last.current.cache : new Map() };
+    return last.current.cache;
+  };
+}
+
 /**
  * Shows a list {kind, namespace, selectors}. With a filter it shows the first rows, of all pages, that have its words.
  * A table that is polled holds no connection: browsers give a host six. frame puts what is shown into something else.
@@ -94,9 +105,10 @@ export function ObjectTable({ list, filter, wide, limit = 100, polled, frame = (
   const id = JSON.stringify([list.kind.id, list.namespace, list.selectors, filter]);
   const [paging, setPaging] = useState({});
   const tokens = paging.id === id ? paging.tokens : []; // one for each page before this one
+  const takeCache = useScanCache(list);
   const load = async (signal) => {
-    const matches = matchWords(filter ?? '');
-    if (filter) return { page: await scanTable(list, { wanted: (row) => matches(row.cells.join(' ')), limit }, signal) };
+    const [matches, cache] = [matchWords(filter ?? ''), takeCache(filter)];
+    if (filter) return { page: await scanTable(list, { wanted: (row) => matches(row.cells.join(' ')), limit, cache }, signal) };
     const page = await readPage(list, { limit, from: tokens.at(-1) }, signal);
     return { page, watch: !polled && page.watch };
   };
