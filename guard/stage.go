@@ -67,7 +67,7 @@ type oomScore int
 
 const (
 	guardScore   oomScore = -999
-	guardedScore oomScore = -950
+	guardedScore oomScore = -998 // below the -997 of Guaranteed pods
 )
 
 func (s oomScore) String() string { return strconv.Itoa(int(s)) }
