@@ -98,6 +98,7 @@ func (c *Config) listRules() []*rule {
 		{plugin: "StorageObjectInUseProtection", mutate: storageObjectInUseProtection, operations: create},
 		{plugin: "PersistentVolumeClaimResize", validate: c.persistentVolumeClaimResize, operations: update},
 		{plugin: "RuntimeClass", mutate: c.runtimeClass, validate: c.checkOverhead, operations: create},
+		{plugin: "PodResizeValidator", validate: c.checkResizeFits, operations: update},
 		{plugin: "PodTopologyLabels", mutate: c.podTopologyLabels, operations: create},
 		{plugin: "CertificateApproval", validate: c.certificateApproval, operations: update},
 		{plugin: "CertificateSigning", validate: c.certificateSigning, operations: update},
