@@ -72,6 +72,7 @@ func renderImages(line writeLine, s containerdSettings) {
 func renderRuntime(line writeLine, s containerdSettings) {
 	line(1, "[plugins.'io.containerd.cri.v1.runtime']")
 	line(2, "restrict_oom_score_adj = %t", s.RestrictOOMScore)
+	line(2, "disable_hugetlb_controller = false")
 	line(2, "netns_mounts_under_state_dir = true")
 	line(2, "enable_unprivileged_ports = true")
 	line(2, "enable_unprivileged_icmp = true")

@@ -8,6 +8,7 @@ package admission
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -152,7 +153,8 @@ func refuseResources(pod *corev1.Pod, n Node) (reason, message string) {
 			used[name] = sum
 		}
 	}
-	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage} {
+	hugePages := slices.DeleteFunc(slices.Sorted(maps.Keys(want)), func(name corev1.ResourceName) bool { return !spec.IsHugePages(name) })
+	for _, name := range append([]corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}, hugePages...) {
 		w, u, has := want[name], used[name], n.Allocatable[name]
 		total := w.DeepCopy()
 		if total.Add(u); w.IsZero() || total.Cmp(has) <= 0 {

@@ -1,8 +1,8 @@
 // Package cgroup makes and removes the cgroups above those of containers: one
 // for each QoS class and pod, in every mounted hierarchy.
 //
-// Its invariant: it changes only cgroups below its own root, and removes only
-// those without processes.
+// Its invariant: it makes and removes only cgroups below its own root, and removes
+// only those without processes.
 package cgroup
 
 import (
@@ -26,6 +26,8 @@ type Limits struct {
 	CPUPeriod   int64
 	MemoryBytes int64
 	Pids        int64
+	Swap        Swap
+	HugePages   map[string]uint64 // bytes by the kernel's name of the size, such as 2MB; 0 allows none
 }
 
 // hierarchy is one mounted cgroup tree: cgroup v2, or one of v1's controllers.
@@ -105,14 +107,41 @@ func (t *Tree) Ensure(path string, l Limits) error {
 		if err := h.makeDirs(path); err != nil {
 			return fmt.Errorf("make cgroup %s in %s: %w", path, h.dir, err)
 		}
+	}
+	return t.SetLimits(path, l)
+}
+
+// SetLimits sets the limits of a cgroup in the hierarchies that have it. It may be anywhere:
+// the administrator can name those of the system's services.
+func (t *Tree) SetLimits(path string, l Limits) error {
+	found := false
+	for _, h := range t.hierarchies {
+		_, err := os.Stat(filepath.Join(h.dir, path))
+		found = found || err == nil
 		for name, value := range h.limitFiles(l, t.Unified()) {
-			err := os.WriteFile(filepath.Join(h.dir, path, name), []byte(value), 0o644)
-			if err != nil && !errors.Is(err, os.ErrNotExist) { // a missing controller cannot limit
+			if err := writeControlFile(filepath.Join(h.dir, path, name), value); err != nil {
 				return fmt.Errorf("limit cgroup %s: %w", path, err)
 			}
 		}
 	}
+	if !found {
+		return fmt.Errorf("limit cgroup %s: %w", path, os.ErrNotExist)
+	}
 	return nil
+}
+
+// writeControlFile writes a control file if there is one: a missing controller cannot limit.
+// It does not try to create it, which the kernel would answer with "permission denied".
+func writeControlFile(path, value string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_TRUNC, 0)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(value)
+	return errors.Join(err, f.Close())
 }
 
 // isBelowRoot reports whether the cgroup is below the tree's root: only those
@@ -182,11 +211,11 @@ func inheritFile(parent, child, name string) error {
 func (h hierarchy) limitFiles(l Limits, unified bool) map[string]string {
 	has := func(c string) bool { return slices.Contains(h.controllers, c) }
 	num := func(n int64) string { return strconv.FormatInt(n, 10) }
-	out := map[string]string{}
+	if h.unified && !unified {
+		return nil // hybrid: the controllers are in v1
+	}
+	out := h.memoryFiles(l)
 	if h.unified {
-		if !unified {
-			return out // hybrid: the controllers are in v1
-		}
 		if l.CPUShares > 0 {
 			out["cpu.weight"] = num(Weight(l.CPUShares))
 		}

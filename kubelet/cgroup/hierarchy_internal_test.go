@@ -45,6 +45,7 @@ func TestTheMountedHierarchies(t *testing.T) {
 
 func TestLimitsGoIntoTheFilesOfTheirController(t *testing.T) {
 	all := Limits{CPUShares: 1024, CPUQuota: 50000, CPUPeriod: 100000, MemoryBytes: 1 << 20, Pids: 10}
+	rare := Limits{Swap: ForbidSwap, HugePages: map[string]uint64{"2MB": 4 << 20, "1GB": 0}}
 	for _, c := range []struct {
 		rule    string
 		h       hierarchy
@@ -58,6 +59,9 @@ func TestLimitsGoIntoTheFilesOfTheirController(t *testing.T) {
 		{"v1's cpu", hierarchy{controllers: []string{"cpu", "cpuacct"}}, all, false, "cpu.cfs_period_us=100000 cpu.cfs_quota_us=50000 cpu.shares=1024"},
 		{"v1's memory", hierarchy{controllers: []string{"memory"}}, all, false, "memory.limit_in_bytes=1048576"},
 		{"v1's pids", hierarchy{controllers: []string{"pids"}}, all, false, "pids.max=10"},
+		{"v2's swap and huge pages", hierarchy{unified: true}, rare, true, "hugetlb.1GB.max=0 hugetlb.2MB.max=4194304 memory.swap.max=0"},
+		{"v1's huge pages", hierarchy{controllers: []string{"hugetlb"}}, rare, false, "hugetlb.1GB.limit_in_bytes=0 hugetlb.2MB.limit_in_bytes=4194304"},
+		{"v1's swap", hierarchy{controllers: []string{"memory"}}, rare, false, "memory.swappiness=0"},
 		{"no limits", hierarchy{controllers: []string{"cpu", "memory", "pids"}}, Limits{}, false, ""},
 	} {
 		files := c.h.limitFiles(c.limits, c.unified)

@@ -45,6 +45,7 @@ func (s *Server) serveSummary(w http.ResponseWriter, r *http.Request) {
 		NodeName: s.cfg.NodeName, StartTime: metav1.NewTime(s.started),
 		CPU:    &stats.CPUStats{Time: now, UsageCoreNanoSeconds: &cpu},
 		Memory: &stats.MemoryStats{Time: now, WorkingSetBytes: &mem, UsageBytes: &mem, AvailableBytes: &available},
+		Swap:   readNodeSwap(),
 		Fs:     ReadFsStats(s.cfg.RootDir), Runtime: s.imageFsStats(r.Context()),
 	}}
 	volumes := s.cfg.Pods.VolumeStats(r.Context())
@@ -65,9 +66,11 @@ func podStats(p *runtimeapi.PodSandboxStats) stats.PodStats {
 		return out
 	}
 	out.CPU, out.Memory, out.IO = cpuStats(l.Cpu), memoryStats(l.Memory), ioStats(l.Io)
+	out.Swap = sumSwap(l.Containers)
 	for _, c := range l.Containers {
 		out.Containers = append(out.Containers, stats.ContainerStats{
 			Name: c.Attributes.GetMetadata().GetName(), CPU: cpuStats(c.Cpu), Memory: memoryStats(c.Memory), IO: ioStats(c.Io), Rootfs: layerStats(c.WritableLayer),
+			Swap: swapStats(c.Swap),
 		})
 	}
 	if n := l.Network; n != nil {
@@ -209,4 +212,5 @@ func (s *Server) serveResourceMetrics(w http.ResponseWriter, r *http.Request) {
 	} {
 		fmt.Fprintf(w, "# TYPE %s %s\n%s", f.name, f.kind, f.lines)
 	}
+	writeSwapMetrics(w, list)
 }

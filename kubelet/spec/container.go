@@ -57,7 +57,7 @@ func MakeContainer(in ContainerInput) (*runtimeapi.ContainerConfig, error) {
 		LogPath:     path.Join(c.Name, strconv.Itoa(in.Attempt)+".log"),
 		Stdin:       c.Stdin, StdinOnce: c.StdinOnce, Tty: c.TTY,
 		Linux: &runtimeapi.LinuxContainerConfig{
-			Resources:       in.Node.Tuning.Apply(ContainerResources(in.Pod, c, in.Node.Memory, in.Node.Unified)),
+			Resources:       in.Node.ContainerResources(in.Pod, c),
 			SecurityContext: sc,
 		},
 	}

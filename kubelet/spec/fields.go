@@ -83,8 +83,8 @@ func formatMap(m map[string]string) string {
 }
 
 // Resource returns a container's request or limit in units of the selector's
-// divisor, rounded up. For a limit that is not set it returns the node's
-// allocatable amount.
+// divisor, rounded up. For a limit that is not set it returns the pod's, or
+// else the node's allocatable amount; of huge pages none.
 func Resource(pod *corev1.Pod, container string, sel *corev1.ResourceFieldSelector, allocatable corev1.ResourceList) (string, error) {
 	if sel.ContainerName != "" {
 		container = sel.ContainerName
@@ -97,12 +97,12 @@ func Resource(pod *corev1.Pod, container string, sel *corev1.ResourceFieldSelect
 	if !ok || (kind != "limits" && kind != "requests") {
 		return "", fmt.Errorf("unsupported container resource: %v", sel.Resource)
 	}
-	list := c.Resources.Limits
+	list := containerLimits(pod, c)
 	if kind == "requests" {
 		list = c.Resources.Requests
 	}
 	q, set := list[corev1.ResourceName(name)]
-	if !set && kind == "limits" {
+	if !set && kind == "limits" && !IsHugePages(corev1.ResourceName(name)) {
 		q = allocatable[corev1.ResourceName(name)]
 	}
 	div := sel.Divisor

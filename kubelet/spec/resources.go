@@ -1,11 +1,15 @@
 package spec
 
 import (
+	"maps"
 	"path"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/resource"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"skein.dev/skein/kubelet/lifecycle"
 )
 
 // The units of the kernel's CPU controller: shares for each CPU, and quota and
@@ -103,19 +107,54 @@ func PodResources(pod *corev1.Pod) *runtimeapi.LinuxContainerResources {
 // ContainerResources returns the limits of one container. capacity is the
 // node's memory in bytes; unified says that the node has cgroup v2.
 func ContainerResources(pod *corev1.Pod, c *corev1.Container, capacity int64, unified bool) *runtimeapi.LinuxContainerResources {
-	request, limit := c.Resources.Requests.Cpu().MilliValue(), c.Resources.Limits.Cpu().MilliValue()
+	limits := containerLimits(pod, c)
+	request, limit := c.Resources.Requests.Cpu().MilliValue(), limits.Cpu().MilliValue()
 	if _, set := c.Resources.Requests[corev1.ResourceCPU]; !set {
 		request = limit
 	}
 	out := &runtimeapi.LinuxContainerResources{
 		CpuPeriod: quotaPeriod, CpuQuota: Quota(limit), CpuShares: Shares(request),
-		MemoryLimitInBytes: c.Resources.Limits.Memory().Value(),
+		MemoryLimitInBytes: limits.Memory().Value(),
 		OomScoreAdj:        oomScore(pod, c, capacity),
 	}
 	if unified {
 		out.Unified = map[string]string{"memory.oom.group": "1"}
 	}
 	return out
+}
+
+// containerLimits returns the container's limits, and its pod's where it has none: programs
+// size their heaps and thread pools by what they find in their own cgroup.
+func containerLimits(pod *corev1.Pod, c *corev1.Container) corev1.ResourceList {
+	out := corev1.ResourceList{}
+	maps.Copy(out, c.Resources.Limits)
+	if r := pod.Spec.Resources; r != nil {
+		for name, q := range r.Limits {
+			if own, set := out[name]; !set || own.IsZero() && !IsHugePages(name) {
+				out[name] = q
+			}
+		}
+	}
+	return out
+}
+
+// protectedMemory returns the request that a container's OOM score goes by. A sidecar counts as
+// much as the least of those that it serves, and what the pod requests beyond its containers is
+// shared among them (KEP-2837).
+func protectedMemory(pod *corev1.Pod, c *corev1.Container) int64 {
+	request := c.Resources.Requests.Memory().Value()
+	isInit := slices.ContainsFunc(pod.Spec.InitContainers, func(i corev1.Container) bool { return i.Name == c.Name })
+	if isInit && lifecycle.Sidecar(c) && len(pod.Spec.Containers) > 0 {
+		least := slices.MinFunc(pod.Spec.Containers, func(a, b corev1.Container) int {
+			return a.Resources.Requests.Memory().Cmp(*b.Resources.Requests.Memory())
+		})
+		request = max(request, least.Resources.Requests.Memory().Value())
+	}
+	if r := pod.Spec.Resources; r != nil {
+		own := resource.AggregateContainerRequests(pod, resource.PodResourcesOptions{})
+		request += max(r.Requests.Memory().Value()-own.Memory().Value(), 0) / int64(len(pod.Spec.InitContainers)+len(pod.Spec.Containers))
+	}
+	return request
 }
 
 // oomScore returns the OOM score adjustment of a container: the kernel kills
@@ -133,7 +172,7 @@ func oomScore(pod *corev1.Pod, c *corev1.Container, capacity int64) int64 {
 		return bestEffort
 	default:
 	}
-	request := c.Resources.Requests.Memory().Value()
+	request := protectedMemory(pod, c)
 	if capacity <= 0 {
 		return bestEffort - 1
 	}

@@ -28,6 +28,10 @@ type Node struct {
 	// Sysctls are set in all pods that can have them, unless a pod has its own value.
 	Sysctls map[string]string
 	Tuning  Tuning
+	// HugePages are the sizes that the machine has set aside any of, like hugepages-2Mi.
+	HugePages []corev1.ResourceName
+	// Swap is the bytes of swap that containers share; 0 if they get none.
+	Swap int64
 	// FirstID is the machine's id of the pod's root user if the pod has a user
 	// namespace, otherwise 0.
 	FirstID uint32

@@ -11,18 +11,18 @@ import (
 	"skein.dev/skein/kubelet/spec"
 )
 
-// makeEmptyDir makes an emptyDir on disk or in memory. It never changes an
+// makeEmptyDir makes an emptyDir on disk, in memory or of huge pages. It never changes an
 // existing one, as its mode and content belong to the pod by then.
 func (s *Set) makeEmptyDir(pod *corev1.Pod, v *corev1.Volume) (Place, error) {
 	dir := s.EmptyDir(pod.UID, v.Name)
 	place := Place{Host: dir}
-	switch v.EmptyDir.Medium {
-	case corev1.StorageMediumDefault:
+	switch medium := v.EmptyDir.Medium; {
+	case medium == corev1.StorageMediumDefault:
 		if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
 			return place, wrapError("find directory", err)
 		}
 		return place, makeWorldWritableDir(dir, fsGroup(pod))
-	case corev1.StorageMediumMemory:
+	case medium == corev1.StorageMediumMemory || isHugePages(medium):
 		if err := os.MkdirAll(dir, 0o750); err != nil {
 			return Place{}, fmt.Errorf("make directory: %w", err)
 		}
@@ -32,6 +32,9 @@ func (s *Set) makeEmptyDir(pod *corev1.Pod, v *corev1.Volume) (Place, error) {
 		options := fmt.Sprintf("mode=%o", 0o777)
 		if g := fsGroup(pod); g != nil {
 			options = fmt.Sprintf("mode=%o,gid=%d", 0o2777, *g)
+		}
+		if isHugePages(medium) {
+			return place, mountHugePages(pod, medium, dir, options)
 		}
 		if size := s.memoryLimit(pod, v.EmptyDir); size > 0 {
 			options += fmt.Sprintf(",size=%d", size)
