@@ -65,7 +65,7 @@ func (v *planner) isFinished() bool {
 	case v.machine.rejection != nil:
 		return true
 	case v.in.Evicted != nil:
-		v.machine.rejection, v.machine.graceEnd = v.in.Evicted, v.now.Add(evictionGrace)
+		v.machine.rejection, v.machine.graceEnd = v.in.Evicted, v.now.Add(max(evictionGrace, min(v.in.Evicted.Grace, v.podGrace())))
 		return true
 	case v.in.Rejected != nil && len(v.in.Containers) == 0:
 		v.machine.rejection = v.in.Rejected

@@ -119,13 +119,15 @@ type Rejection struct {
 	// OwnFault is set if the pod exceeded a limit of its own. That is not a
 	// disruption by the node, and a Job counts it as a failure.
 	OwnFault bool
+	// Grace is the most that an evicted pod gets of its own grace period, if more than a second.
+	Grace time.Duration
 }
 
 // ReasonEvicted is the status reason of pods that a node evicted or rejected
 // because of resource pressure.
 const ReasonEvicted = "Evicted"
 
-// evictionGrace is the grace period of evicted pods.
+// evictionGrace is the least grace period of evicted pods.
 const evictionGrace = time.Second
 
 // Op is the kind of an action.

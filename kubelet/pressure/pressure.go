@@ -28,12 +28,14 @@ const (
 	ImageDisk   Signal = "imagefs.available"
 	ImageInodes Signal = "imagefs.inodesFree"
 	PIDs        Signal = "pid.available"
+	// PodsMemory is what the pods leave of their common limit. It has the threshold of Memory.
+	PodsMemory Signal = "allocatableMemory.available"
 )
 
 // Condition returns the node condition that the signal sets.
 func (s Signal) Condition() corev1.NodeConditionType {
 	switch s {
-	case Memory:
+	case Memory, PodsMemory:
 		return corev1.NodeMemoryPressure
 	case PIDs:
 		return corev1.NodePIDPressure
@@ -45,7 +47,7 @@ func (s Signal) Condition() corev1.NodeConditionType {
 // Resource returns the name of the resource in messages to users.
 func (s Signal) Resource() corev1.ResourceName {
 	switch s {
-	case Memory:
+	case Memory, PodsMemory:
 		return corev1.ResourceMemory
 	case PIDs:
 		return "pids"
@@ -62,6 +64,12 @@ type Threshold struct {
 	Signal  Signal
 	Amount  int64
 	Percent float64
+	// Soft is set if it may be crossed for the period Grace, and pods are given time to end.
+	Soft  bool
+	Grace time.Duration
+	// ReclaimAmount or ReclaimPercent is freed beyond it (upstream: evictionMinimumReclaim).
+	ReclaimAmount  int64
+	ReclaimPercent float64
 }
 
 // Defaults returns upstream's default thresholds for hard eviction. There is
@@ -80,6 +88,9 @@ func Defaults() []Threshold {
 func Parse(in map[string]string) ([]Threshold, error) {
 	var out []Threshold
 	for name, value := range in {
+		if name == "containerfs.available" || name == "containerfs.inodesFree" {
+			continue // as upstream: those of the file system that the containers are on hold
+		}
 		t := Threshold{Signal: Signal(name)}
 		if !slices.Contains([]Signal{Memory, NodeDisk, NodeInodes, ImageDisk, ImageInodes, PIDs}, t.Signal) {
 			return nil, fmt.Errorf("eviction threshold %s: no such signal", name)
@@ -97,7 +108,7 @@ func Parse(in map[string]string) ([]Threshold, error) {
 			}
 			t.Amount = q.Value()
 		}
-		if t.Amount > 0 || t.Percent > 0 { // 0 disables the signal
+		if t.Amount > 0 || t.Percent > 0 && t.Percent < 100 { // 0 or 100% disables the signal
 			out = append(out, t)
 		}
 	}
@@ -116,61 +127,7 @@ func (t Threshold) MinAvailable(s Sample) int64 {
 	return t.Amount
 }
 
-// Transition is the time for which a condition stays true after the last shortage
-// (upstream: evictionPressureTransitionPeriod). Otherwise it would change with
-// each evicted pod, and the scheduler would refill the node at once.
-const Transition = 5 * time.Minute
-
-// Monitor remembers the last shortage for each condition. Its zero value is
-// empty.
-type Monitor struct {
-	lastShortAt map[corev1.NodeConditionType]time.Time
-}
-
-// Short is a signal below its threshold.
-type Short struct {
-	Threshold Threshold
-	Sample    Sample
-}
-
-// Observe records a measurement of the node and returns the signals that are
-// short, the most urgent first: memory, because the kernel starts to kill, then
-// process ids, then disk.
-func (m *Monitor) Observe(thresholds []Threshold, now time.Time, have map[Signal]Sample) []Short {
-	var out []Short
-	for _, t := range thresholds {
-		s, ok := have[t.Signal]
-		if !ok || s.Capacity <= 0 || s.Available >= t.MinAvailable(s) {
-			continue
-		}
-		if m.lastShortAt == nil {
-			m.lastShortAt = map[corev1.NodeConditionType]time.Time{}
-		}
-		m.lastShortAt[t.Signal.Condition()] = now
-		out = append(out, Short{t, s})
-	}
-	rank := func(s Short) int {
-		switch s.Threshold.Signal {
-		case Memory:
-			return 0
-		case PIDs:
-			return 1
-		default:
-			return 2
-		}
-	}
-	slices.SortStableFunc(out, func(a, b Short) int { return rank(a) - rank(b) })
-	return out
-}
-
-// Conditions returns the conditions that are true now, sorted.
-func (m *Monitor) Conditions(now time.Time) []corev1.NodeConditionType {
-	var out []corev1.NodeConditionType
-	for c, at := range m.lastShortAt {
-		if now.Sub(at) < Transition {
-			out = append(out, c)
-		}
-	}
-	slices.Sort(out)
-	return out
+// Target returns the amount that must be available for a shortage to end.
+func (t Threshold) Target(s Sample) int64 {
+	return t.MinAvailable(s) + Threshold{Amount: t.ReclaimAmount, Percent: t.ReclaimPercent}.MinAvailable(s)
 }
