@@ -1,10 +1,7 @@
 package kubelet
 
 import (
-	"cmp"
 	"context"
-
-	corev1 "k8s.io/api/core/v1"
 
 	"skein.dev/skein/kubelet/admission"
 	"skein.dev/skein/kubelet/lifecycle"
@@ -30,27 +27,6 @@ func (k *Kubelet) admitPod(ctx context.Context, w *podWorker) *lifecycle.Rejecti
 	return nil
 }
 
-// admitResize decides whether the node grants the resources that the pod now
-// asks for, and returns the pod with the allocated ones.
-func (k *Kubelet) admitResize(w *podWorker, pod *corev1.Pod) *corev1.Pod {
-	before, admitted := w.recordAllocation(pod)
-	if before == pod {
-		w.deferResize(nil)
-		return pod
-	}
-	if admitted {
-		k.admitMu.Lock()
-		pending := cmp.Or(k.pinned.CheckResize(before, pod), admission.CheckResize(pod, k.admissionNodeFor(w)))
-		k.admitMu.Unlock()
-		if pending != nil {
-			w.deferResize(pending)
-			return before
-		}
-	}
-	w.allocateResources(before, pod)
-	return pod
-}
-
 // admissionNodeFor returns the node as the admission of w's pod sees it. The caller
 // holds admitMu.
 func (k *Kubelet) admissionNodeFor(w *podWorker) admission.Node {
@@ -61,7 +37,7 @@ func (k *Kubelet) admissionNodeFor(w *podWorker) admission.Node {
 	}
 	for _, other := range k.workers.listWorkers() {
 		pod, ok := other.allocatedPod()
-		if ok && other != w && pod.Status.Phase != corev1.PodSucceeded && pod.Status.Phase != corev1.PodFailed {
+		if ok && other != w && !hasEnded(pod) {
 			n.Pods = append(n.Pods, pod)
 		}
 	}

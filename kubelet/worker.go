@@ -67,6 +67,7 @@ type podWorker struct {
 	postStartRunning  map[string]bool // ids of containers whose postStart hook is running
 	admitted          bool            // the pod's resources are taken from the node
 	allocation        allocation.Pod
+	resizeDeferredAt  time.Time // zero unless a resize waits for room
 	sandboxes         []lifecycle.Sandbox
 	containers        []lifecycle.Container
 	evicted           *lifecycle.Rejection
@@ -269,6 +270,9 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 	if !w.orphan {
 		pod = w.k.admitResize(w, pod)
 	}
+	if gone || hasEnded(pod) {
+		w.k.retryDeferredResizes() // its resources are free
+	}
 	if dirty { // a missing config map may have come: try at once, not after the back-off
 		w.machine.Retry()
 		w.refreshVolumesAt = now
@@ -353,6 +357,9 @@ func (w *podWorker) makeMachineInput(pod *corev1.Pod, gone bool, sandboxes []lif
 	}
 	w.mu.Lock()
 	in.Evicted = w.evicted
+	if !in.Busy {
+		w.allocation.ForgetStopped(containers)
+	}
 	w.allocation.Fill(&in)
 	w.mu.Unlock()
 	if !w.k.cfg.Kit.ReplicaVerified() && isControlledByKind(pod, "StatefulSet") {

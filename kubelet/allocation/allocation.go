@@ -11,9 +11,11 @@ package allocation
 
 import (
 	"maps"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+	"k8s.io/utils/ptr"
 
 	"skein.dev/skein/kubelet/lifecycle"
 	"skein.dev/skein/kubelet/spec"
@@ -76,7 +78,8 @@ func (p *Pod) Apply(pod *corev1.Pod) *corev1.Pod {
 		}
 		spec.Container(out, c.Name).Resources = allocated
 	}
-	if p.podLevel != nil && pod.Spec.Resources != nil && resizableAmounts(*p.podLevel) != resizableAmounts(*pod.Spec.Resources) {
+	none := corev1.ResourceRequirements{}
+	if p.containers != nil && resizableAmounts(ptr.Deref(p.podLevel, none)) != resizableAmounts(ptr.Deref(pod.Spec.Resources, none)) {
 		if out == pod {
 			out = pod.DeepCopy()
 		}
@@ -102,8 +105,12 @@ func resizableAmounts(r corev1.ResourceRequirements) [4]string {
 }
 
 // Defer records why the node does not grant the pod's request; nil means that
-// no request is waiting.
-func (p *Pod) Defer(why *lifecycle.Rejection) { p.deferred = why }
+// no request is waiting. It reports whether the reason is another than before.
+func (p *Pod) Defer(why *lifecycle.Rejection) (changed bool) {
+	changed = ptr.Deref(p.deferred, lifecycle.Rejection{}).Reason != ptr.Deref(why, lifecycle.Rejection{}).Reason
+	p.deferred = why
+	return changed
+}
 
 // Grant allocates what the pod asks for, and records which containers have to
 // get other limits. before is the pod with its resources until now; memory is
@@ -111,11 +118,12 @@ func (p *Pod) Defer(why *lifecycle.Rejection) { p.deferred = why }
 func (p *Pod) Grant(before, pod *corev1.Pod, memory int64, unified bool) {
 	p.deferred = nil
 	for c := range spec.Containers(pod) {
-		old := spec.ContainerResources(before, spec.Container(before, c.Name), memory, unified)
+		was := spec.Container(before, c.Name)
+		old := spec.ContainerResources(before, was, memory, unified)
 		now := spec.ContainerResources(pod, c, memory, unified)
 		todo := p.unactuated[c.Name]
 		todo.CPU = todo.CPU || old.CpuShares != now.CpuShares || old.CpuQuota != now.CpuQuota
-		todo.Memory = todo.Memory || old.MemoryLimitInBytes != now.MemoryLimitInBytes
+		todo.Memory = todo.Memory || old.MemoryLimitInBytes != now.MemoryLimitInBytes || !was.Resources.Requests.Memory().Equal(*c.Resources.Requests.Memory())
 		if todo != (lifecycle.ResizedParts{}) {
 			p.unactuated[c.Name] = todo
 		}
@@ -150,12 +158,22 @@ func (p *Pod) Actuated(pod *corev1.Pod, name string) {
 	}
 }
 
-// PodActuated records that the pod's cgroup has its final limits, unless another
-// resize has begun.
-func (p *Pod) PodActuated() {
-	if len(p.unactuated) == 0 {
-		p.oldCgroup = nil
+// ForgetStopped records that the containers which do not run need no resize: they get the
+// allocated resources when they start. It must not be called while one is being started.
+func (p *Pod) ForgetStopped(containers []lifecycle.Container) {
+	maps.DeleteFunc(p.unactuated, func(name string, _ lifecycle.ResizedParts) bool {
+		return !slices.ContainsFunc(containers, func(c lifecycle.Container) bool { return c.Name == name && c.State == lifecycle.Running })
+	})
+}
+
+// PodActuated records that the pod's cgroup has the limits for the resources in pod, and reports
+// whether that ends the resize: it does not if others have been granted since.
+func (p *Pod) PodActuated(pod *corev1.Pod) bool {
+	if len(p.unactuated) > 0 || p.Apply(pod) != pod {
+		return false
 	}
+	p.oldCgroup = nil
+	return true
 }
 
 // Widened returns the limits that the pod's cgroup needs during a resize, nil if

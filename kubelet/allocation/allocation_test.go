@@ -69,7 +69,7 @@ func (r *resized) do(line string) error {
 		r.state.Defer(&lifecycle.Rejection{Reason: rest})
 	case "actuated":
 		if name == "pod" {
-			r.state.PodActuated()
+			r.state.PodActuated(r.state.Apply(r.pod))
 		} else {
 			r.state.Actuated(r.state.Apply(r.pod), name)
 		}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/component-helpers/resource"
 )
 
 // ResizedParts says which limits of a running container differ from the
@@ -65,6 +66,17 @@ func (v *planner) setResources(st *corev1.ContainerStatus, c *Container) {
 	st.Resources = given.DeepCopy()
 }
 
+// setPodResources sets the allocated resources of the whole pod, and the actual ones of a pod
+// that has its own. During a resize the actual ones are those that the API already shows.
+func (v *planner) setPodResources(st *corev1.PodStatus) {
+	if requests := resource.PodRequests(v.pod, resource.PodResourcesOptions{}); v.in.Allocated != nil && len(requests) > 0 {
+		st.AllocatedResources = requests
+	}
+	if !v.in.PodUnactuated && v.in.AllocatedPod != nil {
+		st.Resources = v.in.AllocatedPod.DeepCopy()
+	}
+}
+
 // setResizeConditions sets PodResizePending while a request is not granted, and
 // PodResizeInProgress while a granted one is being applied.
 func (v *planner) setResizeConditions(st *corev1.PodStatus) {
@@ -80,6 +92,10 @@ func (v *planner) setResizeConditions(st *corev1.PodStatus) {
 		v.setCondition(st, corev1.PodResizePending, true, p.Reason, p.Message)
 	}
 	if len(v.in.Unactuated) > 0 || v.in.PodUnactuated {
-		v.setCondition(st, corev1.PodResizeInProgress, true, "", "")
+		var reason, message string
+		if failed := v.machine.failedSteps[resizeKey]; failed != nil {
+			reason, message = corev1.PodReasonError, failed.message
+		}
+		v.setCondition(st, corev1.PodResizeInProgress, true, reason, message)
 	}
 }

@@ -49,9 +49,7 @@ func (v *planner) makeStatus() corev1.PodStatus {
 	if f := v.machine.rejection; f != nil && v.pod.Status.Phase != corev1.PodSucceeded {
 		st.Phase, st.Reason, st.Message = corev1.PodFailed, f.Reason, f.Message
 	}
-	if g := v.in.AllocatedPod; g != nil && !v.in.PodUnactuated { // during a resize the API's values stay
-		st.Resources, st.AllocatedResources = g.DeepCopy(), g.Requests.DeepCopy()
-	}
+	v.setPodResources(&st)
 	v.delayFinalPhase(&st)
 	if st.Phase == corev1.PodSucceeded || st.Phase == corev1.PodFailed {
 		v.machine.finalPhase = st.Phase

@@ -65,10 +65,11 @@ func (r *Runtime) ListContainerStats(_ context.Context, q *runtimeapi.ListContai
 	defer r.mu.Unlock()
 	out := &runtimeapi.ListContainerStatsResponse{}
 	for _, c := range r.containers {
-		if hasLabels(c.cfg.Labels, q.GetFilter().GetLabelSelector()) {
+		if id := q.GetFilter().GetId(); (id == "" || id == c.id) && hasLabels(c.cfg.Labels, q.GetFilter().GetLabelSelector()) {
 			out.Stats = append(out.Stats, &runtimeapi.ContainerStats{
 				Attributes:    &runtimeapi.ContainerAttributes{Id: c.id, Metadata: c.cfg.Metadata, Labels: c.cfg.Labels},
 				WritableLayer: &runtimeapi.FilesystemUsage{UsedBytes: &runtimeapi.UInt64Value{}},
+				Memory:        &runtimeapi.MemoryUsage{WorkingSetBytes: &runtimeapi.UInt64Value{Value: r.memory[c.cfg.Metadata.Name]}},
 			})
 		}
 	}
