@@ -10,6 +10,7 @@ import (
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/kubelet"
 	"skein.dev/skein/kubelet/configfile"
 )
 
@@ -30,6 +31,7 @@ func (c Config) ownKubeletSettings() configfile.Settings {
 	if c.ImageHigh != DefaultConfig().ImageHigh {
 		s.ImageGCHighThresholdPercent = new(int32(c.ImageHigh))
 	}
+	s.EvictionHard, _ = c.evictionHard() // Complete has refused bad ones
 	if c.PodMaxPIDs != 0 {
 		s.PodPidsLimit = &c.PodMaxPIDs
 	}
@@ -50,6 +52,9 @@ type kubeletConfig struct {
 func (c Config) readKubeletConfig(file, dropIns string) (k kubeletConfig, err error) {
 	if k.document, err = configfile.Read(file, dropIns); err == nil {
 		k.settings, k.ignored, err = k.document.Resolve(c.ownKubeletSettings())
+	}
+	if err == nil {
+		err = kubelet.CheckResources(k.settings, c.DataDir)
 	}
 	if err != nil {
 		return k, hint.Add(fmt.Errorf("kubelet-config: %w", err), "mend the file; it is upstream's KubeletConfiguration")

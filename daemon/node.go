@@ -206,19 +206,15 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 	if err != nil {
 		return err
 	}
-	evict, err := n.evictionHard()
-	if err != nil {
-		return err
-	}
 	given, err := n.loadKubeletSettings(ctx)
 	if err != nil {
 		return err
 	}
 	n.fencing = n.makePodFencing(kit)
 	c := kubelet.Config{
-		AllowStart:   n.fencing.AllowStart,
-		EvictionHard: evict, Settings: given,
-		Kit: kit, NodeIPs: n.Addresses, CRIEndpoint: n.engine.Endpoint(),
+		AllowStart: n.fencing.AllowStart,
+		Settings:   given,
+		Kit:        kit, NodeIPs: n.Addresses, CRIEndpoint: n.engine.Endpoint(),
 		RootDir: n.agentDirs.kubelet, LogDir: n.agentDirs.logs, LogLinksDir: n.agentDirs.links, KeepLogs: n.keepLogs,
 		CgroupRoot: n.CgroupParent, ClusterDNS: n.record.Settings.dnsAddresses(), ClusterDomain: n.ClusterDomain,
 		PodCIDRs: n.record.PodCIDRs, Listen: net.JoinHostPort("", strconv.Itoa(n.NodePort)),

@@ -140,12 +140,8 @@ func diskNeeded(c Config, disk pressure.Sample) int64 {
 // diskReserve returns how many bytes of a disk must stay free: with less the node has the
 // condition DiskPressure and evicts pods.
 func (c Config) diskReserve(capacity int64) int64 {
-	thresholds := pressure.Defaults()
-	if given, err := c.evictionHard(); err == nil && given != nil {
-		if thresholds, err = pressure.Parse(given); err != nil {
-			return 0 // Complete has refused it
-		}
-	}
+	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // CheckFiles has refused a bad one
+	thresholds, _ := pressure.ListThresholds(&k.settings)
 	var most int64
 	for _, t := range thresholds {
 		if t.Signal == pressure.NodeDisk || t.Signal == pressure.ImageDisk {

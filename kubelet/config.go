@@ -89,16 +89,12 @@ type Config struct {
 	// Labels are set when the Node is registered, and again when they have been
 	// removed.
 	Labels map[string]string
-	ResourceConfig
 	// HostPorts receives the host ports of running pods; nil if the network
 	// plugin opens them.
 	HostPorts *lb.Feed
 	// Isolate returns once the network policies hold for a pod, whose status has its
 	// addresses; nil if somebody else enforces them.
 	Isolate func(ctx context.Context, pod *corev1.Pod) error
-	// EvictionHard are the thresholds below which pods are evicted, as in
-	// KubeletConfiguration; nil means upstream's defaults.
-	EvictionHard map[string]string
 	// AllowStart returns when a container of the pod may start here, and fails while it may
 	// not: the pod must not run twice, and may run elsewhere. Nil: all may start at once.
 	AllowStart func(context.Context, *corev1.Pod) error

@@ -31,6 +31,8 @@ type evictionManager struct {
 	imagesReadAt  time.Time  // the last image garbage collection
 	lastEvicted   *podWorker // nil if none has been evicted
 	lastEvictedAt time.Time
+	hasSpare      bool // the spare file has been made
+	podsLimited   bool // all pods together have their limits
 
 	mu         sync.Mutex // guards the fields below
 	conditions []corev1.NodeConditionType
@@ -41,14 +43,9 @@ type evictionManager struct {
 
 // newEvictionManager checks the thresholds in the configuration.
 func newEvictionManager(k *Kubelet) (*evictionManager, error) {
-	r := &evictionManager{k: k, thresholds: pressure.Defaults()}
-	if k.cfg.EvictionHard != nil {
-		var err error
-		if r.thresholds, err = pressure.Parse(k.cfg.EvictionHard); err != nil {
-			return nil, err
-		}
-	}
-	return r, nil
+	thresholds, err := pressure.ListThresholds(&k.cfg.Settings)
+	monitor := pressure.Monitor{Transition: k.cfg.Settings.EvictionPressureTransitionPeriod.Duration}
+	return &evictionManager{k: k, thresholds: thresholds, monitor: monitor}, err
 }
 
 // nodeConditions returns the pressure conditions that are true now.
@@ -67,8 +64,15 @@ func (r *evictionManager) observeSignals(ctx context.Context, runtimeAnswers boo
 		r.imagesReadAt = now
 		r.collectImageGarbage(ctx, now)
 	}
-	short := r.monitor.Observe(r.thresholds, now, r.readSignals())
+	if err := r.limitAllPods(); err != nil {
+		r.k.log.DebugContext(ctx, "pods not limited", "err", err)
+	}
+	signals := r.readSignals()
+	short := r.monitor.Observe(r.thresholds, now, signals)
 	under := r.monitor.Conditions(now)
+	if len(short) == 0 {
+		r.keepSpareSpace(ctx, signals[pressure.NodeDisk])
+	}
 	r.mu.Lock()
 	before := r.conditions
 	r.conditions = under
@@ -78,6 +82,18 @@ func (r *evictionManager) observeSignals(ctx context.Context, runtimeAnswers boo
 		r.k.log.InfoContext(ctx, "node pressure changed", "status", e.Reason)
 	}
 	return short
+}
+
+// hastyPeriod is the shortest wait between two observations.
+const hastyPeriod = time.Second
+
+// chooseWait returns the time until the next observation: the node's period, or less while a
+// resource is being used up or freed.
+func (r *evictionManager) chooseWait() time.Duration {
+	if r.isEvicting(podCleanupTimeout) {
+		return hastyPeriod
+	}
+	return max(r.monitor.TimeLeft(nodePeriod), hastyPeriod)
 }
 
 // recordNodeEvent records an event about the Node.
@@ -93,6 +109,9 @@ func (r *evictionManager) readSignals() map[pressure.Signal]pressure.Sample {
 	out := map[pressure.Signal]pressure.Sample{}
 	if total, available := readMemory(); total > 0 {
 		out[pressure.Memory] = pressure.Sample{Available: available, Capacity: total}
+	}
+	if s, ok := r.readPodsMemory(); ok {
+		out[pressure.PodsMemory] = s
 	}
 	disk := func(dir string, bytes, inodes pressure.Signal) {
 		var st syscall.Statfs_t

@@ -25,7 +25,8 @@ func TestANodeThatRunsShortEvictsItsLeastPodAndSaysSo(t *testing.T) {
 	n.create(pod("system", asks(2_000_000_000)))
 	n.create(pod("modest", asks(0)))
 	n.create(pod("least", asks(1)))
-	n.evictionHard = map[string]string{"memory.available": "100%"}
+	n.settings.EvictionSoft = map[string]string{"memory.available": "99.99%"}
+	n.settings.EvictionSoftGracePeriod, n.settings.EvictionMaxPodGracePeriod = map[string]string{"memory.available": "0s"}, 7
 	n.start()
 	for _, name := range []string{"system", "modest", "least"} {
 		n.eventually(name, "running", running)
@@ -38,6 +39,9 @@ func TestANodeThatRunsShortEvictsItsLeastPodAndSaysSo(t *testing.T) {
 	p := n.eventually("least", "evicted", func(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodFailed })
 	if p.Status.Reason != "Evicted" || !strings.HasPrefix(p.Status.Message, "The node was low on resource: memory. Threshold quantity: ") {
 		t.Errorf("status %s %q", p.Status.Reason, p.Status.Message)
+	}
+	if seconds, _ := n.runtime.Grace("app-least"); seconds < 3 || seconds > 7 {
+		t.Errorf("it got %d s to end, want what is left of 7", seconds)
 	}
 	disrupted := false
 	for _, c := range p.Status.Conditions {

@@ -275,7 +275,10 @@ func (k *Kubelet) prepareNode(ctx context.Context) error {
 	if err := k.pinned.Load(); err != nil {
 		k.log.WarnContext(ctx, "pods lose the cpus or memory that they had of their own", "err", err)
 	}
-	return k.ensureQOSCgroups(nil)
+	if err := k.ensureQOSCgroups(nil); err != nil {
+		return err
+	}
+	return k.enforceReservations(ctx)
 }
 
 // specNode returns the properties of the node that package spec needs.
@@ -284,6 +287,7 @@ func (k *Kubelet) specNode() spec.Node {
 		Name: k.cfg.NodeName, Resolver: k.resolver, CgroupRoot: k.cfg.CgroupRoot, Unified: k.cgroups.Unified(),
 		Memory: k.memoryCapacity, LogDir: k.cfg.LogDir, SeccompRoot: filepath.Join(k.cfg.RootDir, "seccomp"),
 		SeccompDefault: isTrue(k.cfg.Settings.SeccompDefault), Sysctls: k.cfg.Settings.DefaultPodSysctls, Tuning: k.cfg.limitTuning(),
+		HugePages: k.node.machine.listHugePages(), Swap: k.podSwap(),
 	}
 }
 
@@ -334,7 +338,7 @@ func (k *Kubelet) Clean(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(k.volumes.Clean(ctx), tree.Remove(filepath.Join("/", k.cfg.CgroupRoot, "kubepods")))
+	return errors.Join(k.volumes.Clean(ctx), tree.Remove(k.allPodsCgroup()))
 }
 
 // isBoundHere reports whether the pod is bound to this node.

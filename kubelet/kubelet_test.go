@@ -20,6 +20,7 @@ import (
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/kubelet"
+	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/cri/critest"
 	"skein.dev/skein/network/lb"
 )
@@ -35,11 +36,11 @@ type node struct {
 	replicaVerified func() bool
 	ports           lb.Feed
 
-	recorder     events.EventRecorder
-	evictionHard map[string]string
-	stop         func()
-	cgroup       string
-	keepLogs     func(context.Context, *corev1.Pod)
+	recorder events.EventRecorder
+	settings configfile.Settings
+	stop     func()
+	cgroup   string
+	keepLogs func(context.Context, *corev1.Pod)
 }
 
 func newNode(t *testing.T) *node {
@@ -48,7 +49,7 @@ func newNode(t *testing.T) *node {
 		t.Skip("cgroups and mounts need root")
 	}
 	// What the machine itself is short of is none of a test's business.
-	n := &node{T: t, recorder: events.NewFakeRecorder(10000), evictionHard: map[string]string{"memory.available": "1Mi"}, dir: t.TempDir(), client: fake.NewClientset(), cgroup: "skein-kubelet-" + filepath.Base(filepath.Dir(t.TempDir()))}
+	n := &node{T: t, recorder: events.NewFakeRecorder(10000), settings: configfile.Settings{EvictionHard: map[string]string{"memory.available": "1Mi"}}, dir: t.TempDir(), client: fake.NewClientset(), cgroup: "skein-kubelet-" + filepath.Base(filepath.Dir(t.TempDir()))}
 	r, err := critest.Listen(t.Context(), filepath.Join(n.dir, "r.sock"), newLocalImage)
 	if err != nil {
 		t.Fatal(err)
@@ -72,7 +73,7 @@ func (n *node) config() kubelet.Config {
 		NodeIPs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, CRIEndpoint: filepath.Join(n.dir, "r.sock"),
 		RootDir: filepath.Join(n.dir, "kubelet"), LogDir: filepath.Join(n.dir, "logs"), CgroupRoot: n.cgroup,
 		ClusterDNS: []netip.Addr{netip.MustParseAddr("10.96.0.10")}, Listen: "-", Version: "v1.37.2", HostPorts: &n.ports,
-		EvictionHard: n.evictionHard, KeepLogs: n.keepLogs,
+		Settings: n.settings, KeepLogs: n.keepLogs,
 	}
 }
 

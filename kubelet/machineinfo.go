@@ -21,6 +21,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"skein.dev/skein/kubelet/cri"
+	"skein.dev/skein/kubelet/topology"
 )
 
 // machineInfo holds the machine's size and identity, which do not change while
@@ -30,7 +31,10 @@ type machineInfo struct {
 	memory int64
 	disk   int64
 	tasks  int64 // the kernel's maximum of processes and threads
+	swap   int64
 	info   corev1.NodeSystemInfo
+
+	hugePages map[corev1.ResourceName]int64 // bytes of each size, which memory includes
 }
 
 // readMachineInfo reads the machine's size and identity. Fields that cannot be
@@ -44,6 +48,12 @@ func readMachineInfo(root string) machineInfo {
 	}
 	if m.info.SystemUUID == "" {
 		m.info.SystemUUID = m.info.MachineID
+	}
+	m.hugePages = topology.ReadHugePages(os.DirFS("/sys"))
+	var sys unix.Sysinfo_t
+	if unix.Sysinfo(&sys) == nil && sys.Totalswap > 0 {
+		m.swap = int64(sys.Totalswap) * int64(sys.Unit)
+		m.info.Swap = &corev1.NodeSwapStatus{Capacity: new(m.swap)}
 	}
 	var u unix.Utsname
 	if err := unix.Uname(&u); err == nil {
@@ -120,11 +130,15 @@ func diskSize(root string) int64 {
 
 // listCapacity returns what the machine has of each resource.
 func (m machineInfo) listCapacity() corev1.ResourceList {
-	return corev1.ResourceList{
+	out := corev1.ResourceList{
 		corev1.ResourceCPU:              *resource.NewQuantity(m.cpus, resource.DecimalSI),
 		corev1.ResourceMemory:           newBytes(m.memory),
 		corev1.ResourceEphemeralStorage: newBytes(m.disk),
 	}
+	for name, bytes := range m.hugePages {
+		out[name] = newBytes(bytes)
+	}
+	return out
 }
 
 // nodeCapacity returns the Node's capacity.

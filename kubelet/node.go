@@ -109,7 +109,7 @@ func (n *nodeSyncer) run(ctx context.Context) {
 		if answers { // it knows the images and what pods use
 			n.evictions.reclaimResources(ctx, short)
 		}
-		period := nodePeriod
+		period := n.evictions.chooseWait()
 		if err != nil || !n.isReady() {
 			period = nodeEagerPeriod
 		}

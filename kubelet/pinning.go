@@ -8,22 +8,40 @@ import (
 	"path/filepath"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/utils/cpuset"
 
+	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/pinning"
 	"skein.dev/skein/kubelet/topology"
 )
 
+// CheckResources returns why a kubelet with its files in rootDir could not divide this machine
+// as the settings say, or nil. It changes nothing.
+func CheckResources(s configfile.Settings, rootDir string) error {
+	k := &Kubelet{cfg: Config{Settings: *s.DeepCopy(), RootDir: rootDir}}
+	configfile.SetDefaults(&k.cfg.Settings)
+	k.node = newNodeSyncer(&k.cfg, nil)
+	var err error
+	if k.evictions, err = newEvictionManager(k); err != nil {
+		return err
+	}
+	return k.divideMachine()
+}
+
 // divideMachine sets up what is reserved, and who hands out the rest: the pool of CPUs and
 // memory, after the other providers.
 func (k *Kubelet) divideMachine(providers ...topology.Provider) error {
-	cfg := k.cfg.ResourceConfig
+	cfg := &k.cfg.Settings
 	var machine topology.Machine
-	var err error
-	if cfg.needsTopology() {
+	err := checkEnforcement(cfg, k.node.machine)
+	if err != nil {
+		return err
+	}
+	if needsTopology(cfg) {
 		if machine, err = topology.ReadMachine(os.DirFS("/sys"), k.node.machine.memory); err != nil {
 			return err
 		}
@@ -32,11 +50,15 @@ func (k *Kubelet) divideMachine(providers ...topology.Provider) error {
 	if k.node.reserved, err = newReservation(cfg, k.evictions.thresholds, k.node.machine); err != nil {
 		return err
 	}
+	reservedMemory := map[int]corev1.ResourceList{}
+	for _, r := range cfg.ReservedMemory {
+		reservedMemory[int(r.NumaNode)] = sumResources(reservedMemory[int(r.NumaNode)], r.Limits)
+	}
 	k.sharedCPUsChanged = make(chan struct{}, 1)
 	if k.pinned, err = pinning.New(pinning.Config{
 		Machine: machine, File: filepath.Join(k.cfg.RootDir, "pinning.json"), Changed: k.requestSharedCPUsUpdate,
 		CPUPolicy: cfg.CPUManagerPolicy, CPUOptions: cfg.CPUManagerPolicyOptions, MemoryPolicy: cfg.MemoryManagerPolicy,
-		Reserved: k.node.reserved.sumAll(), ReservedCPUs: k.node.reserved.cpus, ReservedMemory: cfg.ReservedMemory,
+		Reserved: k.node.reserved.sumAll(), ReservedCPUs: k.node.reserved.cpus, ReservedMemory: reservedMemory,
 	}); err != nil {
 		return err
 	}
@@ -47,9 +69,9 @@ func (k *Kubelet) divideMachine(providers ...topology.Provider) error {
 }
 
 // needsTopology reports whether a setting is about single CPUs or NUMA nodes.
-func (c *ResourceConfig) needsTopology() bool {
+func needsTopology(c *configfile.Settings) bool {
 	return c.CPUManagerPolicy == "static" || c.MemoryManagerPolicy == "Static" || c.ReservedSystemCPUs != "" ||
-		c.TopologyManagerPolicy != "" && c.TopologyManagerPolicy != string(topology.None)
+		c.TopologyManagerPolicy != string(topology.None)
 }
 
 // pinContainer sets the CPUs and NUMA nodes of a container in its resources.

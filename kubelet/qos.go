@@ -1,6 +1,7 @@
 package kubelet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path"
@@ -34,7 +35,7 @@ func (k *Kubelet) ensureQOSCgroups(coming *corev1.Pod) error {
 		burstable += burstableCPU(coming)
 	}
 	allocatable := k.node.nodeAllocatable()
-	for _, c := range qosCgroups(k.cfg.CgroupRoot, allocatable.Cpu().MilliValue(), burstable, k.node.machine.tasks) {
+	for _, c := range qosCgroups(k.cfg.CgroupRoot, allocatable.Cpu().MilliValue(), burstable, k.allPodsPIDs()) {
 		if err := k.cgroups.Ensure(c.path, c.limits); err != nil {
 			return err
 		}
@@ -53,12 +54,12 @@ type qosCgroup struct {
 // besteffort the minimum. The cgroup peer itself, which the peer's own processes
 // share, gets the weight of both: otherwise one busy service of the machine
 // would take half the CPUs from all pods, and from raft. allocatable and
-// burstable are in milli-CPUs, tasks is the machine's maximum of processes.
-func qosCgroups(peer string, allocatable, burstable, tasks int64) []qosCgroup {
+// burstable are in milli-CPUs, pids is the maximum of processes of all pods.
+func qosCgroups(peer string, allocatable, burstable, pids int64) []qosCgroup {
 	peer = path.Join("/", peer)
 	root := path.Join(peer, "kubepods")
 	out := []qosCgroup{
-		{root, cgroup.Limits{CPUShares: spec.Shares(allocatable), Pids: tasks * 9 / 10}}, // the rest is for the system
+		{root, cgroup.Limits{CPUShares: spec.Shares(allocatable), Pids: pids}},
 		{path.Join(root, "burstable"), cgroup.Limits{CPUShares: spec.Shares(burstable)}},
 		{path.Join(root, "besteffort"), cgroup.Limits{CPUShares: minShares}},
 	}
@@ -72,7 +73,7 @@ func qosCgroups(peer string, allocatable, burstable, tasks int64) []qosCgroup {
 func (k *Kubelet) makePodLimits(pod *corev1.Pod, r *runtimeapi.LinuxContainerResources) cgroup.Limits {
 	l := cgroup.Limits{
 		CPUShares: r.CpuShares, CPUPeriod: r.CpuPeriod, CPUQuota: r.CpuQuota, MemoryBytes: r.MemoryLimitInBytes,
-		Pids: k.podMaxPIDs(),
+		Pids: k.podMaxPIDs(), HugePages: k.specNode().HugePageLimits(resource.PodLimits(pod, resource.PodResourcesOptions{})),
 	}
 	if k.hasOwnCPUs(pod.UID) {
 		l.CPUQuota = 0
@@ -86,7 +87,18 @@ func (k *Kubelet) podMaxPIDs() int64 {
 	if limit := k.cfg.Settings.PodPidsLimit; limit != nil {
 		return max(*limit, 0)
 	}
-	return k.node.machine.tasks / 4
+	return (k.node.machine.tasks - k.reservedPIDs()) / 4
+}
+
+// allPodsPIDs returns the maximum number of processes and threads of all pods together. The
+// system keeps a tenth unless the settings reserve a number.
+func (k *Kubelet) allPodsPIDs() int64 {
+	return k.node.machine.tasks - cmp.Or(k.reservedPIDs(), k.node.machine.tasks/10)
+}
+
+func (k *Kubelet) reservedPIDs() int64 {
+	reserved := k.node.reserved.sumAll()
+	return reserved.Name(resourcePID, "").Value()
 }
 
 // burstableCPU returns the CPU requests of a burstable pod in milli-CPUs, and 0

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
+	"os"
 	"path/filepath"
 	"syscall"
 	"time"
@@ -44,11 +45,13 @@ func (r *evictionManager) reclaimResources(ctx context.Context, short []pressure
 			r.images.Record(all, now)
 			r.removeUnusedImages(ctx, all, now, math.MaxInt64)
 		}
-		if len((&pressure.Monitor{}).Observe([]pressure.Threshold{s.Threshold}, time.Now(), r.readSignals())) == 0 {
+		if !r.isStillShort(s) {
 			return
 		}
 	}
-	if r.lastEvicted != nil && r.lastEvicted.isInRuntime() && time.Since(r.lastEvictedAt) < podCleanupTimeout {
+	grace := r.chooseGrace(s.Threshold)
+	if r.isEvicting(podCleanupTimeout + grace) {
+		r.makeRoomForEviction(ctx, r.lastEvicted, true)
 		return // its resources are not free yet
 	}
 	workers := map[types.UID]*podWorker{}
@@ -62,10 +65,42 @@ func (r *evictionManager) reclaimResources(ctx context.Context, short []pressure
 		r.k.log.DebugContext(ctx, "resource runs short, but there is no pod to evict", "resource", string(signal.Resource()), "available", s.Sample.Available)
 		return
 	}
+	if !r.isStillShort(s) || mayBeInnocent(s, u, time.Now()) {
+		return
+	}
 	r.lastEvicted, r.lastEvictedAt = workers[u.Pod.UID], time.Now()
 	r.k.metrics.evictions.WithLabelValues(string(signal)).Inc()
-	r.lastEvicted.evictPod(lifecycle.Rejection{Reason: lifecycle.ReasonEvicted, Message: pressure.EvictionMessage(s, u)})
+	r.lastEvicted.evictPod(lifecycle.Rejection{Reason: lifecycle.ReasonEvicted, Message: pressure.EvictionMessage(s, u), Grace: grace})
+	r.makeRoomForEviction(ctx, r.lastEvicted, false)
 	r.k.log.InfoContext(ctx, "pod evicted", "pod", u.Pod.Namespace+"/"+u.Pod.Name, "resource", string(signal.Resource()), "used", u.Used)
+}
+
+// isStillShort measures a signal again: images have been removed since, or the kernel has
+// killed the pod that used up the memory.
+func (r *evictionManager) isStillShort(s pressure.Short) bool {
+	now := r.readSignals()[s.Threshold.Signal]
+	return now.Available < s.Threshold.Target(now)
+}
+
+// isEvicting reports whether a pod that was evicted within that time still has containers or files.
+func (r *evictionManager) isEvicting(within time.Duration) bool {
+	if r.lastEvicted == nil || time.Since(r.lastEvictedAt) >= within {
+		return false
+	}
+	_, err := os.Stat(filepath.Join(r.k.cfg.podsDir(), string(r.lastEvicted.uid)))
+	return err == nil || r.lastEvicted.isInRuntime()
+}
+
+// chooseGrace returns the most time that a pod gets to end when it is evicted for the threshold.
+func (r *evictionManager) chooseGrace(t pressure.Threshold) time.Duration {
+	seconds := r.k.cfg.Settings.EvictionMaxPodGracePeriod
+	switch {
+	case !t.Soft:
+		return 0
+	case seconds < 0: // as long as it asks for
+		seconds = math.MaxInt32
+	}
+	return time.Duration(seconds) * time.Second
 }
 
 // measurePods returns how much of the short resource each running pod uses,
@@ -133,11 +168,13 @@ func (r *evictionManager) measureDiskUsage(ctx context.Context, w *podWorker, si
 	if l, err := r.k.runtime.ListContainerStats(ctx, &runtimeapi.ListContainerStatsRequest{
 		Filter: &runtimeapi.ContainerStatsFilter{LabelSelector: map[string]string{cri.LabelPodUID: string(w.uid)}},
 	}); err == nil {
+		mountinfo := readLine("/proc/self/mountinfo")
 		for _, c := range l.Stats {
+			bytes, files := measureDir(ctx, findWritableLayer(mountinfo, c.GetAttributes().GetId())) // the runtime's figures may be old
 			if inodes {
-				sum += int64(c.GetWritableLayer().GetInodesUsed().GetValue())
+				sum += max(files, int64(c.GetWritableLayer().GetInodesUsed().GetValue()))
 			} else {
-				sum += int64(c.GetWritableLayer().GetUsedBytes().GetValue())
+				sum += max(bytes, int64(c.GetWritableLayer().GetUsedBytes().GetValue()))
 			}
 		}
 	}

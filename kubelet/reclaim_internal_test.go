@@ -53,7 +53,7 @@ func TestPodsAreEvictedOneAfterTheOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	short := []pressure.Short{{
-		Threshold: pressure.Threshold{Signal: pressure.Memory, Amount: 100}, Sample: pressure.Sample{Available: 1, Capacity: 1000},
+		Threshold: pressure.Threshold{Signal: pressure.Memory, Amount: 1 << 60}, Sample: pressure.Sample{Available: 1, Capacity: 1000},
 	}}
 	evicted := func() string {
 		out := ""

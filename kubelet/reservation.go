@@ -5,34 +5,15 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/cpuset"
 
+	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/pressure"
+	"skein.dev/skein/kubelet/spec"
 )
-
-// ResourceConfig says how the machine is divided between the system and the pods, and among the
-// pods. Names, values and defaults are those of KubeletConfiguration, except where it says so.
-type ResourceConfig struct {
-	// KubeReserved and SystemReserved have amounts of cpu, memory, ephemeral-storage and pid that
-	// pods do not get. Unlike upstream, some memory is reserved if neither names any.
-	KubeReserved, SystemReserved map[string]string
-	// ReservedSystemCPUs is a list like 0-1,4. Their number replaces cpu in the two above.
-	ReservedSystemCPUs string
-
-	CPUManagerPolicy        string
-	CPUManagerPolicyOptions map[string]string
-	MemoryManagerPolicy     string
-	// ReservedMemory has the limits of each NUMA node, by its number.
-	ReservedMemory map[int]corev1.ResourceList
-
-	TopologyManagerPolicy        string
-	TopologyManagerScope         string
-	TopologyManagerPolicyOptions map[string]string
-}
 
 // resourcePID is the name of processes and threads in a reservation.
 const resourcePID corev1.ResourceName = "pid"
@@ -46,8 +27,9 @@ type reservation struct {
 	eviction corev1.ResourceList
 }
 
-// newReservation checks the reservations of the configuration against the machine.
-func newReservation(cfg ResourceConfig, hard []pressure.Threshold, m machineInfo) (reservation, error) {
+// newReservation checks the reservations of the configuration against the machine. Unlike
+// upstream it reserves some memory if none is named: the mesh's store is on this machine, too.
+func newReservation(cfg *configfile.Settings, thresholds []pressure.Threshold, m machineInfo) (reservation, error) {
 	r := reservation{eviction: corev1.ResourceList{}}
 	var kubeErr, systemErr error
 	r.kube, kubeErr = parseReserved("kubeReserved", cfg.KubeReserved)
@@ -76,8 +58,8 @@ func newReservation(cfg ResourceConfig, hard []pressure.Threshold, m machineInfo
 			return r, fmt.Errorf("kubeReserved and systemReserved: %s of %s leaves pods nothing of the machine's %s", &q, name, &has)
 		}
 	}
-	for _, t := range hard {
-		if name := t.Signal.Resource(); t.Signal == pressure.Memory || t.Signal == pressure.NodeDisk {
+	for _, t := range thresholds {
+		if name := t.Signal.Resource(); !t.Soft && (t.Signal == pressure.Memory || t.Signal == pressure.NodeDisk) {
 			r.eviction[name] = newBytes(t.MinAvailable(pressure.Sample{Capacity: capacity.Name(name, "").Value()}))
 		}
 	}
@@ -127,7 +109,7 @@ func sumResources(lists ...corev1.ResourceList) corev1.ResourceList {
 // that can be used as nothing else.
 func subtractReserved(capacity, reserved corev1.ResourceList) corev1.ResourceList {
 	for name, q := range capacity {
-		if strings.HasPrefix(string(name), corev1.ResourceHugePagesPrefix) {
+		if spec.IsHugePages(name) {
 			reserved = sumResources(reserved, corev1.ResourceList{corev1.ResourceMemory: q})
 		}
 	}

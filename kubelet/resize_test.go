@@ -1,6 +1,8 @@
 package kubelet_test
 
 import (
+	"fmt"
+	"runtime"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -96,4 +98,81 @@ func TestARunningPodGetsOtherResources(t *testing.T) {
 	if c := p.Status.ContainerStatuses[0]; c.RestartCount != 0 || c.Resources.Limits.Cpu().String() != "200m" {
 		t.Errorf("status %+v", c)
 	}
+}
+
+// guarantee has the pod's one container bear its name and request and be limited to these amounts.
+func guarantee(cpu, memory string) func(*corev1.Pod) {
+	return func(p *corev1.Pod) {
+		p.Spec.Containers[0].Name = p.Name
+		p.Spec.Containers[0].Resources = corev1.ResourceRequirements{Requests: resizableAmounts(cpu, memory), Limits: resizableAmounts(cpu, memory)}
+	}
+}
+
+// hasResize returns a test for a resize condition with that reason.
+func hasResize(kind corev1.PodConditionType, reason string) func(*corev1.Pod) bool {
+	return func(p *corev1.Pod) bool { return resizing(p, kind) != nil && resizing(p, kind).Reason == reason }
+}
+
+// isResizedTo returns a test for a pod whose resize has ended with that limit of memory.
+func isResizedTo(memory string) func(*corev1.Pod) bool {
+	return func(p *corev1.Pod) bool {
+		return running(p) && resizing(p, corev1.PodResizeInProgress) == nil && p.Status.ContainerStatuses[0].Resources.Limits.Memory().String() == memory
+	}
+}
+
+func TestRoomThatIsFreedGoesToTheDeferredResizeOfTheHighestPriority(t *testing.T) {
+	n := newNode(t)
+	n.stop()
+	n.settings.SystemReserved = map[string]string{"cpu": fmt.Sprint(runtime.NumCPU() - 1)} // one is left
+	n.start()
+	n.create(pod("large", guarantee("700m", "64Mi")))
+	for priority, name := range []string{"low", "high"} {
+		n.create(pod(name, func(p *corev1.Pod) {
+			guarantee("100m", "64Mi")(p)
+			p.Spec.Priority = new(int32(priority))
+		}))
+		n.eventually(name, "running", running)
+	}
+	n.eventually("large", "running", running)
+	for _, name := range []string{"low", "high"} {
+		n.resize(name, name, "600m", "65Mi")
+		n.eventually(name, "deferred", hasResize(corev1.PodResizePending, corev1.PodReasonDeferred))
+	}
+	n.resize("large", "large", "200m", "64Mi")
+	n.eventually("high", "resized", isResizedTo("65Mi"))
+	n.eventually("low", "still deferred", hasResize(corev1.PodResizePending, corev1.PodReasonDeferred))
+	if err := n.client.CoreV1().Pods("default").Delete(t.Context(), "high", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	n.eventually("low", "resized", isResizedTo("65Mi"))
+}
+
+func TestALimitOfMemoryIsNotLoweredBelowWhatIsUsed(t *testing.T) {
+	n := newNode(t)
+	n.create(pod("a", guarantee("100m", "64Mi")))
+	n.eventually("a", "running", running)
+	n.runtime.Use("a", 40<<20)
+	n.resize("a", "a", "100m", "32Mi")
+	n.eventually("a", "told why not", hasResize(corev1.PodResizeInProgress, corev1.PodReasonError))
+	if r := n.runtime.Updated("a"); r != nil {
+		t.Errorf("the runtime was told %v", r)
+	}
+	n.resize("a", "a", "100m", "48Mi")
+	n.eventually("a", "resized", isResizedTo("48Mi"))
+}
+
+func TestAResizeEndsAlthoughAContainerDoesNotRun(t *testing.T) {
+	n := newNode(t)
+	n.create(pod("a", func(p *corev1.Pod) {
+		guarantee("100m", "64Mi")(p)
+		p.Spec.InitContainers = []corev1.Container{*p.Spec.Containers[0].DeepCopy()}
+		p.Spec.InitContainers[0].Name = "init"
+	}))
+	n.eventually("a", "initializing", func(p *corev1.Pod) bool {
+		return len(p.Status.InitContainerStatuses) == 1 && p.Status.InitContainerStatuses[0].State.Running != nil
+	})
+	n.resize("a", "a", "100m", "128Mi")
+	n.eventually("a", "resized", func(p *corev1.Pod) bool {
+		return p.Status.AllocatedResources.Memory().String() == "128Mi" && resizing(p, corev1.PodResizeInProgress) == nil
+	})
 }

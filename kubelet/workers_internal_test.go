@@ -217,7 +217,7 @@ func TestTheWeightsOfTheClassesOfService(t *testing.T) {
 		},
 	} {
 		var got []string
-		for _, g := range qosCgroups(c.peer, c.allocatable, c.burstable, 1000) {
+		for _, g := range qosCgroups(c.peer, c.allocatable, c.burstable, 900) {
 			got = append(got, fmt.Sprintf("%s %d %d", g.path, g.limits.CPUShares, g.limits.Pids))
 		}
 		if !slices.Equal(got, c.want) {

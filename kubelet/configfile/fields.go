@@ -22,6 +22,7 @@ const (
 	noHeartbeats  = "who lives is known by gossip, and the Node's status is written when it changes"
 	noThrottling  = "the kubelet does not throttle itself; the API server's priority and fairness does"
 	noIPTables    = "a peer writes no iptables rules"
+	noMemoryQoS   = "memory is only limited, neither throttled nor protected"
 	noProfiles    = "the daemon's profiles are at /debug/pprof of the API"
 )
 
@@ -92,33 +93,33 @@ func imageFields() []field {
 // resourceFields returns the fields about CPUs, memory, reservations and eviction.
 func resourceFields() []field {
 	return []field{
-		{"cpuManagerPolicy", "none", notBuilt},
-		{"cpuManagerPolicyOptions", "", notBuilt},
-		{"cpuManagerReconcilePeriod", "", notBuilt},
-		{"memoryManagerPolicy", "None", notBuilt},
-		{"reservedMemory", "", notBuilt},
-		{"topologyManagerPolicy", "none", notBuilt},
-		{"topologyManagerScope", "container", notBuilt},
-		{"topologyManagerPolicyOptions", "", notBuilt},
-		{"failSwapOn", "false", notBuilt},
-		{"memorySwap.swapBehavior", "", notBuilt},
-		{"memoryThrottlingFactor", "", notBuilt},
-		{"memoryReservationPolicy", "None", notBuilt},
-		{"qosReserved", "", notBuilt},
-		{"systemReserved", "", notBuilt},
-		{"kubeReserved", "", notBuilt},
-		{"reservedSystemCPUs", "", notBuilt},
-		{"systemReservedCgroup", "", notBuilt},
-		{"kubeReservedCgroup", "", notBuilt},
-		{"enforceNodeAllocatable", "", notBuilt},
-		{"evictionHard", "", notBuilt},
-		{"evictionSoft", "", notBuilt},
-		{"evictionSoftGracePeriod", "", notBuilt},
-		{"evictionPressureTransitionPeriod", "5m", notBuilt},
-		{"evictionMaxPodGracePeriod", "", notBuilt},
-		{"evictionMinimumReclaim", "", notBuilt},
-		{"mergeDefaultEvictionSettings", "false", notBuilt},
-		{"kernelMemcgNotification", "", notBuilt},
+		{"cpuManagerPolicy", "none", honoured},
+		{"cpuManagerPolicyOptions", "", honoured},
+		{"cpuManagerReconcilePeriod", "", "containers are moved when the shared CPUs change, not by the clock"},
+		{"memoryManagerPolicy", "None", honoured},
+		{"reservedMemory", "", honoured},
+		{"topologyManagerPolicy", "none", honoured},
+		{"topologyManagerScope", "container", honoured},
+		{"topologyManagerPolicyOptions", "", honoured},
+		{"failSwapOn", "false", honoured},
+		{"memorySwap.swapBehavior", "NoSwap", honoured},
+		{"memoryThrottlingFactor", "", noMemoryQoS},
+		{"memoryReservationPolicy", "None", noMemoryQoS},
+		{"qosReserved", "", "it is alpha"},
+		{"systemReserved", "", honoured},
+		{"kubeReserved", "", honoured},
+		{"reservedSystemCPUs", "", honoured},
+		{"systemReservedCgroup", "", honoured},
+		{"kubeReservedCgroup", "", honoured},
+		{"enforceNodeAllocatable", "[pods]", honoured},
+		{"evictionHard", "", honoured},
+		{"evictionSoft", "", honoured},
+		{"evictionSoftGracePeriod", "", honoured},
+		{"evictionPressureTransitionPeriod", "5m", honoured},
+		{"evictionMaxPodGracePeriod", "", honoured},
+		{"evictionMinimumReclaim", "", honoured},
+		{"mergeDefaultEvictionSettings", "false", honoured},
+		{"kernelMemcgNotification", "", "memory is measured by the clock, more often while it runs out"},
 		{"localStorageCapacityIsolation", "true", "limits of ephemeral storage always hold"},
 	}
 }

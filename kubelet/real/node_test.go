@@ -209,7 +209,7 @@ func (n *node) start() {
 		RootDir: filepath.Join(n.dir, "kubelet"), LogDir: filepath.Join(n.dir, "logs"), CgroupRoot: n.cgroup,
 		ClusterDNS: []netip.Addr{netip.MustParseAddr("10.96.0.10")}, Listen: "-", Version: "v1.37.2",
 		// Whatever else fills this machine's disk is not the tests' matter.
-		EvictionHard: map[string]string{"memory.available": "100Mi"}, Settings: configfile.Settings{ImageGCHighThresholdPercent: new(int32(100))},
+		Settings: configfile.Settings{EvictionHard: map[string]string{"memory.available": "100Mi"}, ImageGCHighThresholdPercent: new(int32(100))},
 	}
 	if n.config != nil {
 		n.config(&cfg)

@@ -38,8 +38,8 @@ func startKubelet(t *testing.T, api *servertest.Server) (*critest.Runtime, kuber
 	kit.Informers = kubelet.Informers(kit.Client, "n1")
 	cfg := kubelet.Config{
 		// The disk of the machine that the test runs on is not what is tested.
-		EvictionHard: map[string]string{"memory.available": "100Mi"}, Settings: configfile.Settings{ImageGCHighThresholdPercent: new(int32(100))},
-		Kit: kit, Standalone: true, NodeIPs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, CRIEndpoint: filepath.Join(dir, "r.sock"),
+		Settings: configfile.Settings{EvictionHard: map[string]string{"memory.available": "100Mi"}, ImageGCHighThresholdPercent: new(int32(100))},
+		Kit:      kit, Standalone: true, NodeIPs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, CRIEndpoint: filepath.Join(dir, "r.sock"),
 		RootDir: filepath.Join(dir, "kubelet"), LogDir: filepath.Join(dir, "logs"), Listen: "-", Version: "v1.37.2",
 		CgroupRoot: "skein-apart-" + filepath.Base(dir) + "-" + filepath.Base(filepath.Dir(dir)),
 	}
