@@ -74,6 +74,7 @@ nightly: test-vm clients ecosystem gateway conformance conformance-loadbalancer 
 	FIVE_PEERS=1 $(GOTEST) -timeout 15m -count 1 -run TestAnUpgradeLoses ./tests/e2e
 	NIGHTLY=1 $(GOTEST) -timeout 20m -count 1 -run TestPodNetwork ./tests/e2e # labs of their own: IPv6, dual-stack, a cloud, another CNI
 	./provision/deps.sh syslog && NIGHTLY=1 $(GOTEST) -count 1 -run TestRsyslog ./logs/forward
+	NIGHTLY=1 $(GOTEST) -timeout 20m -count 1 ./tests/greedy
 	cd tests/logstores && $(GOTEST) -count 1 .
 	cd tests/promql && $(GOTEST) -count 1 .
 
