@@ -101,10 +101,7 @@ func (r *evictionManager) limitAllPods() error {
 		return nil
 	}
 	k := r.k
-	l := cgroup.Limits{MemoryBytes: cmp.Or(k.allPodsMemory(), k.node.machine.memory), Swap: cgroup.ForbidSwap}
-	if k.specNode().Swap > 0 {
-		l.Swap = cgroup.AllowSwap
-	}
+	l := cgroup.Limits{MemoryBytes: cmp.Or(k.allPodsMemory(), k.node.machine.memory), Swap: k.chooseSwap()}
 	if s, ok := r.readPodsMemory(); ok && s.Available <= 0 {
 		return nil
 	}
@@ -129,6 +126,15 @@ func (k *Kubelet) podSwap() int64 {
 		return 0
 	}
 	return k.node.machine.swap
+}
+
+// chooseSwap returns whether pods may be swapped out. Each pod's cgroup is told, too: in cgroup v1
+// a parent's value holds only for the children that are made afterwards.
+func (k *Kubelet) chooseSwap() cgroup.Swap {
+	if k.podSwap() > 0 {
+		return cgroup.AllowSwap
+	}
+	return cgroup.ForbidSwap
 }
 
 // listHugePages returns the sizes of huge pages that the machine has set aside any of.

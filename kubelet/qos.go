@@ -73,7 +73,8 @@ func qosCgroups(peer string, allocatable, burstable, pids int64) []qosCgroup {
 func (k *Kubelet) makePodLimits(pod *corev1.Pod, r *runtimeapi.LinuxContainerResources) cgroup.Limits {
 	l := cgroup.Limits{
 		CPUShares: r.CpuShares, CPUPeriod: r.CpuPeriod, CPUQuota: r.CpuQuota, MemoryBytes: r.MemoryLimitInBytes,
-		Pids: k.podMaxPIDs(), HugePages: k.specNode().HugePageLimits(resource.PodLimits(pod, resource.PodResourcesOptions{})),
+		Pids: k.podMaxPIDs(), Swap: k.chooseSwap(),
+		HugePages: k.specNode().HugePageLimits(resource.PodLimits(pod, resource.PodResourcesOptions{})),
 	}
 	if k.hasOwnCPUs(pod.UID) {
 		l.CPUQuota = 0
