@@ -191,7 +191,7 @@ func (s *Server) newAdmission(c *genericapiserver.RecommendedConfig) (admission.
 	}
 	return plugins.New(s.requestContext, plugins.Config{
 		Choice:  s.cfg.pluginChoice(),
-		Objects: s.objects, Kinds: s.cfg.Kinds, VerticalAutoscalers: autoscalers,
+		Objects: s.objects, Kinds: s.cfg.Kinds, VerticalAutoscalers: autoscalers, CheckSchedulerConfig: s.cfg.CheckSchedulerConfig,
 		CRDs:   func() ([]*apiextensionsv1.CustomResourceDefinition, error) { return s.crds.List(labels.Everything()) },
 		Client: c.LoopbackClientConfig, Informers: s.Informers,
 		Authorizer: s.access.Authorizer, RBAC: s.access.RBAC, Version: c.EffectiveVersion, PodCIDRs: s.cfg.PodCIDRs,

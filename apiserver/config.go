@@ -107,6 +107,8 @@ type Config struct {
 	// EnablePlugins run beside the admission plugins that run by default,
 	// DisablePlugins do not run; by upstream's names.
 	EnablePlugins, DisablePlugins []string
+	// CheckSchedulerConfig refuses a text for the scheduler's ConfigMap; nil: that is one like any other.
+	CheckSchedulerConfig func(text string) error
 
 	// Audit says what is audited, and where events go; nil: nothing is.
 	Audit *options.AuditOptions

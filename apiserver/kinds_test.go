@@ -105,7 +105,7 @@ func TestEveryKindIsAppliedShownAndDeleted(t *testing.T) {
 }
 
 // TestDiscoveryListsWhatUpstreamServes compares with the resources that
-// kube-apiserver v1.37 serves by default.
+// kube-apiserver v1.37 serves by default, and with its feature gate GenericWorkload.
 func TestDiscoveryListsWhatUpstreamServes(t *testing.T) {
 	f := servertest.Start(t)
 	client := f.Admin

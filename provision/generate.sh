@@ -18,6 +18,7 @@ served=(
 	k8s.io/api/{admissionregistration,apps,authentication,authorization,autoscaling,batch,certificates}/v1
 	k8s.io/api/{coordination,core,discovery,events,flowcontrol,networking,node,policy,rbac,resource,scheduling,storage,storagemigration}/v1
 	k8s.io/api/autoscaling/v2
+	k8s.io/api/scheduling/v1beta1  # pod groups and workloads
 	k8s.io/api/scheduling/v1alpha3 # what a Job's spec refers to
 	k8s.io/metrics/pkg/apis/metrics/v1beta1
 	k8s.io/apimachinery/pkg/{api/resource,apis/meta/v1,runtime,util/intstr,version}

@@ -28,6 +28,13 @@ const FullPeers = "full-peers"
 // VIP is the virtual address of the API, for which one peer at a time answers, or None.
 const VIP = "vip"
 
+// The scheduler's configuration is a document that kubectl should edit: a key of a ConfigMap in
+// kube-system. To write it takes the right to change settings.
+const (
+	SchedulerConfigMap = "skein-scheduler"
+	SchedulerConfigKey = "config.yaml"
+)
+
 // None says that the API has no virtual address.
 const None = "none"
 

@@ -60,6 +60,8 @@ type Config struct {
 	VIP func() netip.Addr
 	// VerticalAutoscalers yields those of a namespace; it may be nil.
 	VerticalAutoscalers func(namespace string) iter.Seq[runtime.Object]
+	// CheckSchedulerConfig refuses a text that the scheduler cannot follow; it may be nil.
+	CheckSchedulerConfig func(text string) error
 	// Plugins enables and disables plugins.
 	Plugins Plugins
 }
@@ -90,12 +92,14 @@ func (c *Config) listRules() []*rule {
 		{plugin: "TaintNodesByCondition", mutate: taintNodesByCondition, operations: create},
 		{plugin: "AlwaysPullImages", optional: true, mutate: alwaysPullImages, validate: checkAlwaysPullImages, operations: both},
 		{plugin: "Priority", mutate: c.resolvePriority, validate: c.checkSingleDefault, operations: both},
+		{plugin: "Priority", mutate: c.resolveGroupPriority, operations: both},
 		{validate: keepSystemPriority, operations: remove},      // upstream: registry of priorityclasses
 		{validate: c.protectServiceAddress, operations: remove}, // upstream creates the address again
 		{plugin: "DefaultTolerationSeconds", mutate: defaultTolerationSeconds, operations: both},
 		{plugin: eventRateLimit, optional: true, validate: newEventLimiter(c.Plugins.EventLimits), operations: both},
 		{plugin: "DefaultStorageClass", mutate: c.defaultStorageClass, operations: create},
 		{plugin: "StorageObjectInUseProtection", mutate: storageObjectInUseProtection, operations: create},
+		{plugin: "PodGroupProtection", mutate: podGroupProtection, operations: create},
 		{plugin: "PersistentVolumeClaimResize", validate: c.persistentVolumeClaimResize, operations: update},
 		{plugin: "RuntimeClass", mutate: c.runtimeClass, validate: c.checkOverhead, operations: create},
 		{plugin: "PodResizeValidator", validate: c.checkResizeFits, operations: update},
@@ -109,6 +113,7 @@ func (c *Config) listRules() []*rule {
 		{plugin: "DenyServiceExternalIPs", optional: true, validate: denyServiceExternalIPs, operations: both},
 		{validate: c.checkAddressPool, operations: both},
 		{validate: c.protectVIP, operations: both},
+		{validate: c.checkSchedulerConfig, operations: both},
 		{validate: c.authorizePolicyParams, operations: both},  // upstream: registry of admission policies
 		{validate: c.checkDeviceAdminAccess, operations: both}, // upstream: registry of resourceclaims
 		{validate: c.authorizeClaimStatus, operations: update}, // upstream: registry of resourceclaims

@@ -133,6 +133,7 @@ func componentAccess() (a Access) {
 		newRule("networking.k8s.io", resourceNames("ingresses", "ingressclasses"), readVerbs()...),
 		newRule("mesh.skein.dev", resourceNames("addresspools"), readVerbs()...))
 	addAutoscalerRoles(role, record)
+	a.addPodGroupRoles(role, record)
 	role("system:skein-announcer", userSubject("system:skein-announcer"),
 		newRule("", resourceNames("services", "nodes"), readVerbs()...),
 		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),

@@ -19,6 +19,7 @@ func All() []registry.Kind {
 		ValidatingAdmissionPolicy(), ValidatingAdmissionPolicyBinding(), MutatingAdmissionPolicy(), MutatingAdmissionPolicyBinding(),
 		FlowSchema(), PriorityLevelConfiguration(),
 		ResourceClaim(), ResourceClaimTemplate(), ResourceSlice(), DeviceClass(), DeviceTaintRule(),
+		PodGroup(), Workload(), // after PriorityClass: the first version of a group is the preferred one
 		Peer(), AddressPool(), NodeGroup(),
 	}
 }

@@ -25,9 +25,6 @@ func dropAlphaJobFields(s, old *batchv1.JobSpec) {
 	if old != nil {
 		pods = &old.Template.Spec
 	}
-	if old == nil || old.Scheduling == nil {
-		s.Scheduling = nil
-	}
 	dropAlphaFields(&s.Template.Spec, pods)
 }
 
@@ -46,9 +43,6 @@ func dropAlphaStatusFields(s *corev1.PodStatus) {
 
 // eachAlphaField calls visit for each alpha field that is set.
 func eachAlphaField(s *corev1.PodSpec, visit func(feature string, clearField func())) {
-	if s.SchedulingGroup != nil {
-		visit("SchedulingGroup", func() { s.SchedulingGroup = nil })
-	}
 	if s.EvictionResponders != nil {
 		visit("EvictionResponders", func() { s.EvictionResponders = nil })
 	}

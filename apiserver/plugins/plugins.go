@@ -67,6 +67,8 @@ type Config struct {
 	PodCIDRs []netip.Prefix
 	// VIP returns the virtual address of the API.
 	VIP func() netip.Addr
+	// CheckSchedulerConfig refuses a text that the scheduler cannot follow; it may be nil.
+	CheckSchedulerConfig func(text string) error
 	// VerticalAutoscalers yields those of a namespace; it may be nil.
 	VerticalAutoscalers func(namespace string) iter.Seq[runtime.Object]
 }
@@ -103,7 +105,7 @@ func New(ctx context.Context, c Config) (admission.Interface, error) {
 	rationed.always = files[quotaPlugin] != nil // it may limit what no quota names
 	chosen := []admission.Interface{admit.Chain(admit.Config{
 		Reader: c.Objects, Authorizer: c.Authorizer, RBAC: c.RBAC, Resource: b.resourceOf, PodSecurity: security, Plugins: plugins,
-		PodCIDRs: c.PodCIDRs, VIP: c.VIP, VerticalAutoscalers: c.VerticalAutoscalers,
+		PodCIDRs: c.PodCIDRs, VIP: c.VIP, VerticalAutoscalers: c.VerticalAutoscalers, CheckSchedulerConfig: c.CheckSchedulerConfig,
 	})}
 	for _, p := range []struct {
 		name string

@@ -360,6 +360,18 @@ kind: DeviceTaintRule
 metadata: {name: base}
 spec: {deviceSelector: {driver: d.example.com, pool: p, device: x}, taint: {key: k, value: v, effect: NoExecute, timeAdded: "2026-01-01T00:00:00Z"}}
 ---
+apiVersion: scheduling.k8s.io/v1beta1
+kind: PodGroup
+metadata: {name: base}
+spec: {workloadRef: {workloadName: base, templateName: a}, schedulingPolicy: {gang: {minCount: 2}}, schedulingConstraints: {topology: [{key: rack}]}, disruptionMode: {all: {}}}
+---
+apiVersion: scheduling.k8s.io/v1beta1
+kind: Workload
+metadata: {name: base}
+spec:
+  controllerRef: {apiGroup: batch, kind: Job, name: base}
+  podGroupTemplates: [{name: a, schedulingPolicy: {gang: {minCount: 2}}}, {name: b, schedulingPolicy: {basic: {}}}]
+---
 apiVersion: storagemigration.k8s.io/v1
 kind: StorageVersionMigration
 metadata: {name: base}

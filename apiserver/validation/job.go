@@ -112,6 +112,7 @@ func checkJobSpec(p *problems, path *field.Path, s, old *batchv1.JobSpec) {
 		checkFailurePolicy(p, path.Child("podFailurePolicy", "rules"), s)
 	}
 	checkReplacementPolicy(p, path.Child("podReplacementPolicy"), s)
+	checkJobScheduling(p, path.Child("scheduling"), s, old)
 	var before *corev1.PodTemplateSpec
 	if old != nil {
 		before = &old.Template
@@ -295,6 +296,7 @@ func JobUpdate(j, old *batchv1.Job) field.ErrorList {
 	p.checkImmutable(path.Child("backoffLimitPerIndex"), s.BackoffLimitPerIndex, had.BackoffLimitPerIndex)
 	p.checkImmutable(path.Child("managedBy"), s.ManagedBy, had.ManagedBy)
 	p.checkImmutable(path.Child("successPolicy"), s.SuccessPolicy, had.SuccessPolicy)
+	checkJobPolicyKept(&p, path.Child("scheduling", "schedulingPolicy"), s, had)
 	checkIndexedName(&p, j)
 	return p.list
 }

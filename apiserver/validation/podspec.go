@@ -222,6 +222,7 @@ func (c *podCheck) checkGates(path *field.Path) {
 		}
 		seen[g.Name] = true
 	}
+	checkSchedulingGroup(c.problems, path.Child("schedulingGroup"), c.spec.SchedulingGroup)
 }
 
 // checkHostUsers refuses the host's other namespaces for pods with a user

@@ -21,6 +21,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/yaml"
+	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
@@ -39,6 +40,10 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	klog.SetLogger(logr.Discard()) // upstream logs each error that two of its rules find
 	capabilities.Setup(true, 0)    // as nearly every cluster allows it, ours too
+	// What upstream has off by default and we have on (decision 38).
+	if err := utilfeature.DefaultMutableFeatureGate.Set("GenericWorkload=true,TopologyAwareWorkloadScheduling=true,WorkloadWithJob=true"); err != nil {
+		panic(err)
+	}
 	os.Exit(m.Run())
 }
 

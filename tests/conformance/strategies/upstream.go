@@ -68,12 +68,16 @@ type provider interface {
 	NewRESTStorage(serverstorage.APIResourceConfigSource, generic.RESTOptionsGetter) (genericapiserver.APIGroupInfo, error)
 }
 
-// stable serves the versions that are generally available.
+// stable serves the versions that are generally available, and pod groups.
 type stable struct{}
 
 // ResourceEnabled implements serverstorage.APIResourceConfigSource.
 func (stable) ResourceEnabled(r schema.GroupVersionResource) bool {
-	return !strings.Contains(r.Version, "alpha") && !strings.Contains(r.Version, "beta")
+	return isOfPodGroups(r.GroupResource()) && r.Version == "v1beta1" || !strings.Contains(r.Version, "alpha") && !strings.Contains(r.Version, "beta")
+}
+
+func isOfPodGroups(r schema.GroupResource) bool {
+	return r.Group == "scheduling.k8s.io" && (r.Resource == "podgroups" || r.Resource == "workloads")
 }
 
 // ResourceExplicitlyEnabled implements serverstorage.APIResourceConfigSource.
@@ -92,6 +96,9 @@ const eventTTL = time.Hour
 func memoryStorage() generic.RESTOptionsGetter {
 	return (&registry.Options{Store: memstore.New()}).Getter(func(r schema.GroupResource) (runtime.Codec, runtime.GroupVersioner) {
 		versions := schema.GroupVersions(legacyscheme.Scheme.PrioritizedVersionsForGroup(r.Group))
+		if isOfPodGroups(r) {
+			versions = schema.GroupVersions{{Group: r.Group, Version: "v1beta1"}}
+		}
 		return legacyscheme.Codecs.LegacyCodec(versions...), versions
 	})
 }
