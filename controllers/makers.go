@@ -119,6 +119,7 @@ func (c *Config) listMakers() []maker {
 			name: "persistentvolume-attach-detach-controller", account: "attachdetach-controller",
 			needs: "persistentvolumes persistentvolumeclaims csidrivers.storage.k8s.io volumeattachments.storage.k8s.io", make: adaptKitConstructor(attachdetach.New),
 		},
+		{name: "podgroup-protection-controller", account: "podgroup-protection-controller", needs: "podgroups.scheduling.k8s.io", make: adaptKitConstructor(protection.NewPodGroups)},
 		{name: "ephemeral-volume-controller", account: "ephemeral-volume-controller", needs: "persistentvolumeclaims", make: adaptKitConstructor(ephemeral.New)},
 		{name: "persistentvolume-protection-controller", account: "pv-protection-controller", needs: "persistentvolumes", make: adaptKitConstructor(protection.NewVolumes)},
 		{

@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	batchlisters "k8s.io/client-go/listers/batch/v1"
+	schedulinglisters "k8s.io/client-go/listers/scheduling/v1beta1"
 	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/component"
@@ -39,6 +40,7 @@ const byTracking = "job-tracking"
 type Controller struct {
 	kit             component.Kit
 	jobs            batchlisters.JobLister
+	groups          schedulinglisters.PodGroupLister
 	pods            cache.SharedIndexInformer
 	podExpectations *run.Expectations
 	jobExpectations *run.Expectations
@@ -53,14 +55,19 @@ func New(kit component.Kit) (run.Controller, error) {
 	if err := run.IndexBy(podInf, byTracking, jobOfTrackedPod); err != nil {
 		return run.Controller{}, err
 	}
-	c := &Controller{kit: kit, jobs: jobs.Lister(), pods: podInf, podExpectations: run.NewExpectations(podInf), jobExpectations: run.NewExpectations(jobs.Informer())}
+	groups := kit.Informers.Scheduling().V1beta1().PodGroups()
+	c := &Controller{
+		kit: kit, jobs: jobs.Lister(), groups: groups.Lister(), pods: podInf,
+		podExpectations: run.NewExpectations(podInf), jobExpectations: run.NewExpectations(jobs.Informer()),
+	}
 	return run.Controller{
 		Name: "job-controller",
 		Reads: []run.Source{
 			{Informer: jobs.Informer()},
 			{Informer: podInf, Keys: c.keysOfPod, Changed: podChanged},
+			{Informer: groups.Informer(), Keys: run.OwnerKeys(controllerKind().Kind)},
 		},
-		Writes:    []string{"pods", "jobs.batch/status"},
+		Writes:    []string{"pods", "jobs.batch/status", "workloads.scheduling.k8s.io", "podgroups.scheduling.k8s.io"},
 		Workers:   4,
 		Reconcile: c.reconcile,
 		Reset:     func() { c.podExpectations.Reset(); c.jobExpectations.Reset() },
@@ -156,8 +163,9 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 			return 0, err
 		}
 	}
+	groupErr := c.syncPodGroup(ctx, job) // pods wait for their group: without one the job still counts and ends
 	made, gone, err := c.managePods(ctx, key, job, decision)
-	return decision.After, errors.Join(err, c.trackJobStatus(ctx, key, job, decision, made, gone))
+	return decision.After, errors.Join(groupErr, err, c.trackJobStatus(ctx, key, job, decision, made, gone))
 }
 
 // releaseOrphanPods removes the finalizer from pods whose job is gone or

@@ -22,6 +22,9 @@ func PodFor(job *batchv1.Job, index int, replaces *corev1.Pod) *corev1.Pod {
 	if !slices.Contains(p.Finalizers, batchv1.JobTrackingFinalizer) {
 		p.Finalizers = append(p.Finalizers, batchv1.JobTrackingFinalizer)
 	}
+	if name := podGroupName(job); name != "" {
+		p.Spec.SchedulingGroup = &corev1.PodSchedulingGroup{PodGroupName: &name}
+	}
 	if index == noIndex {
 		return p
 	}

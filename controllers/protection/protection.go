@@ -1,5 +1,5 @@
-// Package protection prevents the deletion of volumes, claims and attributes
-// classes that are in use.
+// Package protection prevents the deletion of volumes, claims, attributes
+// classes and pod groups that are in use.
 //
 // Its invariant: the finalizer is removed only from an object that is being
 // deleted and that the API, not only the informer, shows to be unused.
