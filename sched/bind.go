@@ -16,28 +16,26 @@ const callTimeout = 15 * time.Second
 
 // bindPod creates the Binding that assigns the pod to the node. The pod is
 // assumed to be there already; if the binding fails, the assumption is undone.
-func (s *session) bindPod(ctx context.Context, qp *queuedPod, pod *corev1.Pod, node string) {
+// It reports whether the pod is known to be bound.
+func (s *session) bindPod(ctx context.Context, qp *queuedPod, pod *corev1.Pod, node string) bool {
 	kit := &s.scheduler.cfg.Kit
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	err := kit.Client.CoreV1().Pods(pod.Namespace).Bind(call, &corev1.Binding{
-		ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID},
-		Target:     corev1.ObjectReference{Kind: "Node", Name: node},
-	}, metav1.CreateOptions{})
+	err := s.createBinding(call, pod, node)
 	if err == nil {
 		s.scheduler.metrics.recordAttempt(qp, resultScheduled)
 		s.mu.Lock()
 		s.queue.finishPod(qp)
 		s.mu.Unlock()
 		kit.Recorder.Eventf(pod, nil, corev1.EventTypeNormal, "Scheduled", "Binding",
-			"Successfully assigned %v/%v to %v", pod.Namespace, pod.Name, node)
-		return
+			"Successfully assigned %v/%v to %v%s", pod.Namespace, pod.Name, node, qp.locality)
+		return true
 	}
-	if ctx.Err() != nil {
-		return
+	if ctx.Err() == nil {
+		s.scheduler.metrics.recordAttempt(qp, resultError)
+		s.forgetAssumed(ctx, qp, pod, node, err)
 	}
-	s.scheduler.metrics.recordAttempt(qp, resultError)
-	s.forgetAssumed(ctx, qp, pod, node, err)
+	return false
 }
 
 // forgetAssumed undoes an assumption after a failed binding. The request may
@@ -61,6 +59,9 @@ func (s *session) forgetAssumed(ctx context.Context, qp *queuedPod, pod *corev1.
 		kit.Log.WarnContext(ctx, "binding failed", "pod", podKey(pod), "node", node, "err", cause)
 		kit.Recorder.Eventf(pod, nil, corev1.EventTypeWarning, "FailedScheduling", "Scheduling", "binding rejected: %v", cause)
 		s.queue.requeueWithBackoff(qp, time.Now())
+		if qp.pod.PodGroup != "" { // others of its gang may be bound already
+			s.cluster.Nominate(qp.pod, node)
+		}
 	}
 	delete(s.assumed, pod.UID)
 	s.cluster.RemovePod(pod.UID)
@@ -71,29 +72,37 @@ func (s *session) forgetAssumed(ctx context.Context, qp *queuedPod, pod *corev1.
 // parkUnschedulable reports why no node fits and puts the pod among the
 // unschedulable ones.
 func (s *session) parkUnschedulable(ctx context.Context, qp *queuedPod, pod *decide.PodInfo, d decide.Decision) {
-	s.scheduler.metrics.recordAttempt(qp, resultUnschedulable)
-	if message := d.Message(); message != qp.lastMessage {
-		qp.lastMessage = message
-		s.reportUnschedulable(ctx, pod.Object, message)
-	}
 	rules := d.Rules()
 	if d.Blocked != "" {
 		rules = []string{decide.RuleVolumes, decide.RuleDevices}
 	}
+	s.parkPod(ctx, qp, pod, d.Message(), rules)
+}
+
+// parkPod reports why a pod waits, until an event may undo the refusal by one of the rules.
+func (s *session) parkPod(ctx context.Context, qp *queuedPod, pod *decide.PodInfo, message string, rules []string) {
+	s.scheduler.metrics.recordAttempt(qp, resultUnschedulable)
+	if message != qp.lastMessage {
+		qp.lastMessage, qp.reported = message, s.reportUnschedulable(ctx, pod.Object, message)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.warnAtRiskLocked(pod.Object)
 	s.queue.addUnschedulable(qp, rules, time.Now())
 }
 
 // reportUnschedulable records the event and the condition for a pod that no node
-// fits, without holding up the loop.
-func (s *session) reportUnschedulable(ctx context.Context, pod *corev1.Pod, message string) {
+// fits, without holding up the loop. The channel is closed after that, unless ctx ends.
+func (s *session) reportUnschedulable(ctx context.Context, pod *corev1.Pod, message string) <-chan struct{} {
+	done := make(chan struct{})
 	s.runAsync(ctx, func() {
+		defer close(done)
 		s.scheduler.cfg.Kit.Recorder.Eventf(pod, nil, corev1.EventTypeWarning, "FailedScheduling", "Scheduling", "%s", message)
 		if err := s.patchUnschedulable(ctx, pod, message); err != nil && ctx.Err() == nil {
 			s.scheduler.cfg.Kit.Log.WarnContext(ctx, "writing the pod's condition failed", "pod", podKey(pod), "err", err)
 		}
 	})
+	return done
 }
 
 // patchUnschedulable writes the condition PodScheduled=False, unless the pod has

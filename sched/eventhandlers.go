@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -48,6 +49,9 @@ func (s *session) addEventHandlers(ctx context.Context) (undo func(), err error)
 	if err := add(s.scheduler.namespaces, s.setNamespace, s.dropNamespace); err != nil {
 		return undo, err
 	}
+	if err := add(s.scheduler.podGroups, s.setPodGroup, s.dropPodGroup); err != nil {
+		return undo, err
+	}
 	if s.scheduler.volumes != nil {
 		woken := func(any) { s.requeueFor(volumeChanged) }
 		for _, inf := range s.scheduler.volumes.informers {
@@ -61,7 +65,7 @@ func (s *session) addEventHandlers(ctx context.Context) (undo func(), err error)
 			return undo, err
 		}
 	}
-	if err := add(s.scheduler.pods, s.setPod, s.dropPod); err != nil {
+	if err := add(s.scheduler.pods, s.setPod, s.forgetPod); err != nil {
 		return undo, err
 	}
 	for _, reg := range regs {
@@ -118,6 +122,7 @@ func sameNode(a, b *corev1.Node) bool {
 		equality.Semantic.DeepEqual(a.Spec.Taints, b.Spec.Taints) &&
 		equality.Semantic.DeepEqual(a.Labels, b.Labels) &&
 		equality.Semantic.DeepEqual(a.Status.Allocatable, b.Status.Allocatable) &&
+		slices.Equal(a.Status.DeclaredFeatures, b.Status.DeclaredFeatures) &&
 		equality.Semantic.DeepEqual(a.Status.Images, b.Status.Images)
 }
 
@@ -165,9 +170,11 @@ func (s *session) setPod(before, after any) {
 	}
 	was, _ := before.(*corev1.Pod)
 	if was != nil && was.UID != p.UID {
-		s.dropPod(was)
+		s.forgetPod(was)
 		was = nil
 	}
+	s.trackMember(p, false)
+	s.trackDeadline(was, p)
 	switch {
 	case isTerminated(p):
 		s.dropPod(p)
@@ -226,10 +233,11 @@ func (s *session) addPendingPod(was, p *corev1.Pod) {
 		s.dropPod(p)
 		return
 	}
-	if p.Spec.SchedulerName != s.scheduler.cfg.Name || len(p.Spec.SchedulingGates) > 0 || awaitsClaims(p) {
+	if !s.isReadyToSchedule(p) {
 		return
 	}
-	if was != nil && equality.Semantic.DeepEqual(was.Spec, p.Spec) && equality.Semantic.DeepEqual(was.Labels, p.Labels) && sameClaims(was, p) {
+	if was != nil && equality.Semantic.DeepEqual(was.Spec, p.Spec) && equality.Semantic.DeepEqual(was.Labels, p.Labels) && sameClaims(was, p) &&
+		decide.StartBy(was).Equal(decide.StartBy(p)) {
 		return // only its status changed
 	}
 	prepared := decide.NewPodInfo(p)
@@ -246,12 +254,18 @@ func (s *session) addPendingPod(was, p *corev1.Pod) {
 	s.wakeLoop()
 }
 
-func (s *session) dropPod(obj any) {
-	p, ok := obj.(*corev1.Pod)
-	if !ok {
-		return
+// forgetPod drops a pod whose object is gone.
+func (s *session) forgetPod(obj any) {
+	if p, ok := obj.(*corev1.Pod); ok {
+		s.trackMember(p, true)
+		s.dropPod(p)
 	}
+}
+
+// dropPod stops queueing and counting a pod.
+func (s *session) dropPod(p *corev1.Pod) {
 	s.mu.Lock()
+	delete(s.deadlines, p.UID)
 	s.queue.removePod(p.UID)
 	delete(s.assumed, p.UID)
 	counted := s.cluster.NodeOf(p.UID) != "" || s.cluster.NominatedNode(p.UID) != ""

@@ -18,7 +18,6 @@ const (
 
 // schedulerMetrics counts and measures attempts under the names of kube-scheduler.
 type schedulerMetrics struct {
-	profile    string
 	attempts   *prometheus.CounterVec
 	durations  *prometheus.HistogramVec // of attempts
 	algorithm  prometheus.Histogram
@@ -28,10 +27,9 @@ type schedulerMetrics struct {
 	victims    prometheus.Histogram
 }
 
-func newSchedulerMetrics(profile string) *schedulerMetrics {
+func newSchedulerMetrics() *schedulerMetrics {
 	seconds := prometheus.ExponentialBuckets(0.001, 2, 15)
 	return &schedulerMetrics{
-		profile: profile,
 		attempts: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "scheduler_schedule_attempts_total", Help: "Number of attempts to schedule pods, by the result.",
 		}, []string{"profile", "result"}),
@@ -59,8 +57,8 @@ func newSchedulerMetrics(profile string) *schedulerMetrics {
 
 // recordAttempt notes how the attempt for a pod that was popped at this time ended.
 func (m *schedulerMetrics) recordAttempt(qp *queuedPod, result string) {
-	m.attempts.WithLabelValues(m.profile, result).Inc()
-	m.durations.WithLabelValues(m.profile, result).Observe(time.Since(qp.poppedAt).Seconds())
+	m.attempts.WithLabelValues(qp.profile, result).Inc()
+	m.durations.WithLabelValues(qp.profile, result).Observe(time.Since(qp.poppedAt).Seconds())
 	if result == resultScheduled {
 		m.tries.Observe(float64(qp.attempts))
 		m.sli.WithLabelValues(strconv.Itoa(min(qp.attempts, 15))).Observe(time.Since(qp.firstPoppedAt).Seconds())

@@ -21,7 +21,7 @@ import (
 func TestPodThatCrashesARuleIsLeftAloneInTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		recorder := events.NewFakeRecorder(10)
-		s := newSession(&Scheduler{seed: maphash.MakeSeed(), metrics: newSchedulerMetrics("x"), cfg: Config{Kit: component.Kit{Recorder: recorder, Log: slog.New(slog.DiscardHandler)}}}, func() {})
+		s := newSession(&Scheduler{seed: maphash.MakeSeed(), metrics: newSchedulerMetrics(), cfg: Config{Kit: component.Kit{Recorder: recorder, Log: slog.New(slog.DiscardHandler)}}}, func() {})
 		poison := decide.NewPodInfo(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "poison", UID: "poison"}})
 		s.queue.addPod(poison, time.Now())
 		for attempt := 1; ; attempt++ {

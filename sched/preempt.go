@@ -6,7 +6,9 @@ import (
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
+	schedulingv1beta1 "k8s.io/api/scheduling/v1beta1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
@@ -18,7 +20,7 @@ import (
 // If there are any, it nominates their node for pod and deletes them. It returns
 // the decision with the result of the search.
 func (s *session) preemptFor(ctx context.Context, pod *decide.PodInfo, snap *decide.Snapshot, d decide.Decision) decide.Decision {
-	if d.Blocked != "" || d.Nodes == 0 {
+	if d.Blocked != "" || d.Nodes == 0 || pod.Profile != nil && pod.Profile.NoPreemption {
 		return d
 	}
 	found := decide.Preempt(snap, pod, d, s.scheduler.disruptionBudgets())
@@ -31,15 +33,16 @@ func (s *session) preemptFor(ctx context.Context, pod *decide.PodInfo, snap *dec
 		return d
 	}
 	s.setNomination(ctx, pod, found.Node)
-	s.scheduler.metrics.victims.Observe(float64(len(found.Victims)))
-	for _, v := range found.Victims {
-		if v.Object.DeletionTimestamp == nil {
-			s.evictVictim(ctx, pod.Object, v.Object, found.Node)
-		}
-	}
+	s.evictVictims(ctx, pod.Object, found.Victims)
+	s.clearLesserNominations(ctx, pod, found.Node)
+	return d
+}
+
+// clearLesserNominations takes a node from the pods of lower priority that are nominated for it.
+func (s *session) clearLesserNominations(ctx context.Context, pod *decide.PodInfo, node string) {
 	s.mu.Lock()
 	var lesser []*decide.PodInfo
-	for _, other := range s.cluster.NominatedPods(found.Node) {
+	for _, other := range s.cluster.NominatedPods(node) {
 		if other.Priority < pod.Priority {
 			lesser = append(lesser, other)
 		}
@@ -48,7 +51,6 @@ func (s *session) preemptFor(ctx context.Context, pod *decide.PodInfo, snap *dec
 	for _, other := range lesser { // what they were nominated for is taken now
 		s.setNomination(ctx, other, "")
 	}
-	return d
 }
 
 // disruptionBudgets returns the PodDisruptionBudgets with what they allow now.
@@ -73,13 +75,13 @@ func (s *Scheduler) disruptionBudgets() []decide.Budget {
 }
 
 // setNomination records the node on which resources are kept for the pod, here
-// and in the pod's status; an empty node ends the nomination.
-func (s *session) setNomination(ctx context.Context, pod *decide.PodInfo, node string) {
+// and in the pod's status; an empty node ends the nomination. It reports whether that is a change.
+func (s *session) setNomination(ctx context.Context, pod *decide.PodInfo, node string) bool {
 	s.mu.Lock()
 	had := s.cluster.NominatedNode(pod.Object.UID)
-	if had == node {
+	if had == node || s.queue.pods[pod.Object.UID] == nil { // deleted meanwhile
 		s.mu.Unlock()
-		return
+		return false
 	}
 	s.cluster.Nominate(pod, node)
 	s.mu.Unlock()
@@ -89,33 +91,60 @@ func (s *session) setNomination(ctx context.Context, pod *decide.PodInfo, node s
 			s.scheduler.cfg.Kit.Log.WarnContext(ctx, "writing the nominated node failed", "pod", podKey(pod.Object), "err", err)
 		}
 	})
+	return true
 }
 
-// evictVictim deletes a pod for one of higher priority. The condition
-// DisruptionTarget is written first, by which a Job tells preemption from
-// failure.
-func (s *session) evictVictim(ctx context.Context, pod, victim *corev1.Pod, node string) {
-	s.runAsync(ctx, func() {
-		kit := &s.scheduler.cfg.Kit
-		err := s.patchStatus(ctx, victim, map[string]any{"conditions": []any{corev1.PodCondition{
-			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonPreemptionByScheduler,
-			Message:            s.scheduler.cfg.Name + ": preempting to accommodate a higher priority pod",
-			LastTransitionTime: metav1.Now(), ObservedGeneration: victim.Generation,
-		}}})
-		if err == nil {
-			call, cancel := context.WithTimeout(ctx, callTimeout)
-			defer cancel()
-			err = kit.Client.CoreV1().Pods(victim.Namespace).Delete(call, victim.Name, metav1.DeleteOptions{
-				Preconditions: &metav1.Preconditions{UID: &victim.UID},
+// evictVictims deletes pods for one of higher priority, and marks the groups that go as a whole.
+func (s *session) evictVictims(ctx context.Context, pod *corev1.Pod, victims []*decide.PodInfo) {
+	s.scheduler.metrics.victims.Observe(float64(len(victims)))
+	why := pod.Spec.SchedulerName + ": preempting to accommodate a higher priority pod"
+	marked := map[string]bool{}
+	for _, v := range victims {
+		if v.Object.DeletionTimestamp != nil {
+			continue
+		}
+		if g, ok := s.scheduler.findPodGroup(v.PodGroup); ok && g.isIndivisible() && !marked[v.PodGroup] {
+			marked[v.PodGroup] = true
+			s.reportOnGroup(ctx, g, func(all *[]metav1.Condition) bool {
+				return apimeta.SetStatusCondition(all, metav1.Condition{
+					Type: schedulingv1beta1.DisruptionTarget, Status: metav1.ConditionTrue, Reason: schedulingv1beta1.PodGroupReasonPreemptionByScheduler, Message: why,
+				})
 			})
 		}
-		if err != nil && !apierrors.IsNotFound(err) && ctx.Err() == nil {
-			kit.Log.WarnContext(ctx, "preempting failed", "pod", podKey(victim), "err", err)
-			return
-		}
-		kit.Log.InfoContext(ctx, "pod preempted", "pod", podKey(victim), "for", podKey(pod), "node", node)
-		kit.Recorder.Eventf(victim, pod, corev1.EventTypeNormal, "Preempted", "Preempting", "Preempted by pod %v on node %v", pod.UID, node)
+		s.mu.Lock()
+		node := s.cluster.NodeOf(v.Object.UID)
+		s.mu.Unlock()
+		s.runAsync(ctx, func() {
+			kit := &s.scheduler.cfg.Kit
+			if err := s.disruptPod(ctx, v.Object, corev1.PodReasonPreemptionByScheduler, why); err != nil && ctx.Err() == nil {
+				kit.Log.WarnContext(ctx, "preempting failed", "pod", podKey(v.Object), "err", err)
+				return
+			}
+			kit.Log.InfoContext(ctx, "pod preempted", "pod", podKey(v.Object), "for", podKey(pod), "node", node)
+			kit.Recorder.Eventf(v.Object, pod, corev1.EventTypeNormal, "Preempted", "Preempting", "Preempted by pod %v on node %v", pod.UID, node)
+		})
+	}
+}
+
+// disruptPod deletes a pod. The condition DisruptionTarget is written first, by which a Job tells
+// that from a failure.
+func (s *session) disruptPod(ctx context.Context, pod *corev1.Pod, reason, message string) error {
+	err := s.patchStatus(ctx, pod, map[string]any{"conditions": []any{corev1.PodCondition{
+		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: reason, Message: message,
+		LastTransitionTime: metav1.Now(), ObservedGeneration: pod.Generation,
+	}}})
+	if err != nil {
+		return err
+	}
+	call, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	err = s.scheduler.cfg.Kit.Client.CoreV1().Pods(pod.Namespace).Delete(call, pod.Name, metav1.DeleteOptions{
+		Preconditions: &metav1.Preconditions{UID: &pod.UID},
 	})
+	if err != nil && !apierrors.IsNotFound(err) {
+		return fmt.Errorf("delete pod: %w", err)
+	}
+	return nil
 }
 
 // runAsync runs do in a goroutine, of which there are at most Config.Binds.

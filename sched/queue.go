@@ -7,6 +7,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"skein.dev/skein/sched/config"
 	"skein.dev/skein/sched/decide"
 )
 
@@ -20,8 +21,9 @@ const (
 	podPlaced                       // a pod was placed or its labels changed
 	volumeChanged
 	namespaceChanged
-	deviceChanged // a ResourceClaim, a ResourceSlice or a DeviceTaintRule
-	eventKinds    // their number
+	deviceChanged   // a ResourceClaim, a ResourceSlice or a DeviceTaintRule
+	podGroupChanged // a PodGroup, or what has become of one of its pods
+	eventKinds      // their number
 )
 
 // mayUndoRefusal reports whether an event can end the refusal by a rule, as
@@ -30,9 +32,11 @@ func mayUndoRefusal(c clusterEvent, rule string) bool {
 	switch c {
 	case nodeChanged:
 		return true
+	case podGroupChanged:
+		return rule == decide.RuleGang
 	case podGone:
 		return rule == decide.RuleResources || rule == decide.RulePorts || rule == decide.RuleSpread || rule == decide.RuleInterPod ||
-			rule == decide.RuleExclusiveClaims || rule == decide.RuleVolumeLimits
+			rule == decide.RuleExclusiveClaims || rule == decide.RuleVolumeLimits || rule == decide.RuleExtenders
 	case podPlaced, namespaceChanged:
 		return rule == decide.RuleInterPod || (c == podPlaced && rule == decide.RuleSpread)
 	case volumeChanged:
@@ -44,27 +48,25 @@ func mayUndoRefusal(c clusterEvent, rule string) bool {
 	}
 }
 
-const (
-	// A pod's back-off doubles from the initial one to the maximum; both are
-	// upstream's.
-	initialBackoff = time.Second
-	maxBackoff     = 10 * time.Second
-	// maxUnschedulableTime bounds how long a pod waits for an event. After it
-	// the pod is tried in any case.
-	maxUnschedulableTime = 5 * time.Minute
-)
+// maxUnschedulableTime bounds how long a pod waits for an event. After it the pod is tried in any case.
+const maxUnschedulableTime = 5 * time.Minute
 
 // queuedPod is a pod without a node and its place in the queue.
 type queuedPod struct {
 	pod                *decide.PodInfo
-	waitingSince       time.Time // within a priority the pod that has waited longest goes first
+	profile            string    // its scheduler name
+	waitingSince       time.Time // within a priority and deadline the pod that has waited longest goes first
 	attempts           int
-	poppedAt           time.Time // begin of the last attempt
-	firstPoppedAt      time.Time // begin of the first one
-	backoffUntil       time.Time // it is not tried before
-	unschedulableSince time.Time // when no node fitted last
-	refusedBy          []string  // rules that refused nodes in the last attempt
-	lastMessage        string    // of the last event
+	poppedAt           time.Time       // begin of the last attempt
+	firstPoppedAt      time.Time       // begin of the first one
+	backoffUntil       time.Time       // it is not tried before
+	unschedulableSince time.Time       // when no node fitted last
+	refusedBy          []string        // rules that refused nodes in the last attempt
+	lastMessage        string          // of the last event
+	locality           string          // what of its data the node has that it is assumed on
+	reported           <-chan struct{} // closed once lastMessage is in the pod's status; nil: none was written
+	refused            bool            // its last attempt found no node
+	overtaken          bool            // by an earlier deadline, since its last attempt
 	panics             int
 	eventsSeen         [eventKinds]uint64 // eventCounts when it was popped
 	subqueue           subqueue
@@ -83,7 +85,7 @@ const (
 // queue holds the pods that wait for a node. It reads no clock and is not safe
 // for concurrent use. A pod is in one of four places:
 //
-//	active         is tried next, by priority; new pods come here
+//	active         is tried next, by priority, then by deadline; new pods come here
 //	in flight      popNext gave it to the loop: finishPod once it is bound,
 //	               requeueWithBackoff if binding failed, addUnschedulable if
 //	               no node fits
@@ -97,18 +99,26 @@ type queue struct {
 	active        activeHeap
 	backoff       backoffHeap
 	eventCounts   [eventKinds]uint64
+	hasDeadlines  bool // a pod has had one since the queue was empty
+
+	initialBackoff, maxBackoff time.Duration
 }
 
 func newQueue() *queue {
-	return &queue{pods: map[types.UID]*queuedPod{}, unschedulable: map[types.UID]*queuedPod{}}
+	defaults := config.Default("")
+	return &queue{
+		pods: map[types.UID]*queuedPod{}, unschedulable: map[types.UID]*queuedPod{},
+		initialBackoff: defaults.InitialBackoff, maxBackoff: defaults.MaxBackoff,
+	}
 }
 
 // addPod adds a new pod, or takes over a change of one that waits. If that was
 // unschedulable it is tried again, for the change may let it fit.
 func (q *queue) addPod(p *decide.PodInfo, now time.Time) {
+	q.hasDeadlines = q.hasDeadlines && len(q.pods) > 0 || !p.StartBy.IsZero()
 	qp, ok := q.pods[p.Object.UID]
 	if !ok {
-		qp = &queuedPod{waitingSince: now}
+		qp = &queuedPod{waitingSince: now, profile: p.Object.Spec.SchedulerName}
 		q.pods[p.Object.UID] = qp
 		qp.pod = p
 		q.moveToActive(qp)
@@ -177,15 +187,22 @@ func (q *queue) popNext(now time.Time) (*queuedPod, time.Duration) {
 		}
 		return nil, q.backoff[0].backoffUntil.Sub(now)
 	}
-	qp, _ := heap.Pop(&q.active).(*queuedPod)
-	qp.subqueue = inFlight
+	q.hurryEarlierDeadlines()
+	qp := q.active[0]
+	q.takePod(qp, now)
+	return qp, 0
+}
+
+// takePod begins an attempt for a pod, wherever it waits.
+func (q *queue) takePod(qp *queuedPod, now time.Time) {
+	q.leaveSubqueue(qp)
+	qp.refused, qp.overtaken = false, false
 	qp.attempts++
 	qp.poppedAt = now
 	if qp.attempts == 1 {
 		qp.firstPoppedAt = now
 	}
 	qp.eventsSeen = q.eventCounts
-	return qp, 0
 }
 
 // finishPod forgets a pod that has its node.
@@ -202,7 +219,7 @@ func (q *queue) requeueWithBackoff(qp *queuedPod, now time.Time) {
 		return // it was deleted meanwhile
 	}
 	qp.waitingSince = now
-	qp.backoffUntil = now.Add(backoffAfter(qp.attempts))
+	qp.backoffUntil = now.Add(q.backoffAfter(qp.attempts))
 	qp.subqueue = backoffQueue
 	heap.Push(&q.backoff, qp)
 }
@@ -214,9 +231,9 @@ func (q *queue) addUnschedulable(qp *queuedPod, rules []string, now time.Time) {
 	if q.pods[qp.pod.Object.UID] != qp {
 		return
 	}
-	qp.refusedBy = rules
+	qp.refused, qp.refusedBy = true, rules
 	qp.waitingSince = now // pods that came during the attempt go first
-	qp.backoffUntil = now.Add(backoffAfter(qp.attempts))
+	qp.backoffUntil = now.Add(q.backoffAfter(qp.attempts))
 	qp.unschedulableSince = now
 	for c := range eventKinds {
 		if q.eventCounts[c] != qp.eventsSeen[c] && qp.mayBeHelpedBy(c) {
@@ -264,11 +281,11 @@ func (q *queue) requeueStale(now time.Time) {
 
 // backoffAfter returns the back-off after a number of attempts: it doubles with
 // each.
-func backoffAfter(attempts int) time.Duration {
-	d := initialBackoff
+func (q *queue) backoffAfter(attempts int) time.Duration {
+	d := q.initialBackoff
 	for range attempts - 1 {
-		if d *= 2; d >= maxBackoff {
-			return maxBackoff
+		if d *= 2; d >= q.maxBackoff {
+			return q.maxBackoff
 		}
 	}
 	return d
@@ -278,7 +295,8 @@ type activeHeap []*queuedPod
 
 func (h activeHeap) Len() int { return len(h) }
 func (h activeHeap) Less(i, j int) bool {
-	return cmp.Or(cmp.Compare(h[j].pod.Priority, h[i].pod.Priority), h[i].waitingSince.Compare(h[j].waitingSince)) < 0
+	return cmp.Or(cmp.Compare(h[j].pod.Priority, h[i].pod.Priority), compareDeadlines(h[i].pod.StartBy, h[j].pod.StartBy),
+		h[i].waitingSince.Compare(h[j].waitingSince)) < 0
 }
 
 func (h activeHeap) Swap(i, j int) {

@@ -27,8 +27,12 @@ import (
 // Config configures a Scheduler.
 type Config struct {
 	Kit component.Kit
-	// Name is the schedulerName of the pods to schedule; "": default-scheduler.
+	// Name is the schedulerName of the pods to schedule while there is no configuration; "":
+	// default-scheduler.
 	Name string
+	// ConfigMaps shows the ConfigMap with the KubeSchedulerConfiguration, if there is one (package
+	// setting names it); nil: the defaults hold.
+	ConfigMaps cache.SharedIndexInformer
 	// Volumes turns volume rules on: the API must serve persistent volumes,
 	// their claims and storage classes. Without it pods are scheduled as if
 	// they had no claims.
@@ -49,6 +53,7 @@ type Scheduler struct {
 	pods            cache.SharedIndexInformer
 	nodes           cache.SharedIndexInformer
 	namespaces      cache.SharedIndexInformer
+	podGroups       cache.SharedIndexInformer
 	budgetInformer  cache.SharedIndexInformer
 	budgetLister    policylisters.PodDisruptionBudgetLister
 	serviceInformer cache.SharedIndexInformer
@@ -57,6 +62,7 @@ type Scheduler struct {
 	devices         *deviceSource
 	seed            maphash.Seed
 	metrics         *schedulerMetrics
+	configCache     configCache
 	running         atomic.Pointer[session] // nil while the role is not held
 }
 
@@ -89,8 +95,9 @@ func New(cfg Config) (*Scheduler, error) {
 	}
 	core, budgets := kit.Informers.Core().V1(), kit.Informers.Policy().V1().PodDisruptionBudgets()
 	s := &Scheduler{
-		cfg: cfg, seed: maphash.MakeSeed(), metrics: newSchedulerMetrics(cfg.Name),
-		pods: core.Pods().Informer(), nodes: core.Nodes().Informer(), namespaces: core.Namespaces().Informer(),
+		cfg: cfg, seed: maphash.MakeSeed(), metrics: newSchedulerMetrics(),
+		podGroups: kit.Informers.Scheduling().V1beta1().PodGroups().Informer(),
+		pods:      core.Pods().Informer(), nodes: core.Nodes().Informer(), namespaces: core.Namespaces().Informer(),
 		budgetInformer: budgets.Informer(), budgetLister: budgets.Lister(),
 		serviceInformer: core.Services().Informer(), serviceLister: core.Services().Lister(),
 		devices: newDeviceSource(kit.Informers),
@@ -113,7 +120,10 @@ func New(cfg Config) (*Scheduler, error) {
 
 // allInformers returns every informer that decisions depend on.
 func (s *Scheduler) allInformers() []cache.SharedIndexInformer {
-	all := []cache.SharedIndexInformer{s.pods, s.nodes, s.namespaces, s.budgetInformer, s.serviceInformer}
+	all := []cache.SharedIndexInformer{s.pods, s.nodes, s.namespaces, s.podGroups, s.budgetInformer, s.serviceInformer}
+	if s.cfg.ConfigMaps != nil {
+		all = append(all, s.cfg.ConfigMaps)
+	}
 	if s.volumes != nil {
 		all = append(all, s.volumes.informers...)
 	}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -14,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/keymutex"
 
+	"skein.dev/skein/sched/config"
 	"skein.dev/skein/sched/decide"
 	"skein.dev/skein/sched/devices"
 )
@@ -33,19 +35,31 @@ type session struct {
 	holds      devices.Holds
 	claimLocks keymutex.KeyMutex // by the key of a ResourceClaim, while it is written
 
+	config        atomic.Pointer[config.Config]
+	configRefused bool // the loop has told that it does not follow the newest one
+
 	mu      sync.Mutex // guards the fields below
 	queue   *queue
 	cluster *decide.Cluster
 	assumed map[types.UID]bool // counted on the node of their binding, which no informer has shown yet
 	cycle   uint64
+
+	members   map[string]map[types.UID]*corev1.Pod // the pods of each pod group
+	unsettled map[string]time.Time                 // pod groups whose status may be due to change, and since when
+	deadlines map[types.UID]*deadline
 }
 
 func newSession(s *Scheduler, progress func()) *session {
-	return &session{
+	r := &session{
 		scheduler: s, progress: progress, claimLocks: keymutex.NewHashed(4 * s.cfg.Binds),
 		wake: make(chan struct{}, 1), asyncSlots: make(chan struct{}, s.cfg.Binds),
 		queue: newQueue(), cluster: decide.NewCluster(), assumed: map[types.UID]bool{},
+		members: map[string]map[types.UID]*corev1.Pod{}, unsettled: map[string]time.Time{}, deadlines: map[types.UID]*deadline{},
 	}
+	first, _ := s.loadConfig() // followConfig tells of an error
+	r.config.Store(first)
+	r.queue.initialBackoff, r.queue.maxBackoff = first.InitialBackoff, first.MaxBackoff
+	return r
 }
 
 // wakeLoop makes the loop look at the queue.
@@ -61,24 +75,33 @@ func (s *session) wakeLoop() {
 func (s *session) schedulePods(ctx context.Context) {
 	flush := time.NewTicker(30 * time.Second)
 	defer flush.Stop()
+	var reviewedAt time.Time
 	for ctx.Err() == nil {
 		s.progress()
+		now := time.Now()
+		if now.Sub(reviewedAt) >= time.Second { // what no event announces
+			reviewedAt = now
+			s.followConfig(ctx)
+			s.reviewDeadlines(now)
+			s.reviewGroups(ctx, now)
+		}
 		s.mu.Lock()
-		qp, wait := s.queue.popNext(time.Now())
+		qp, wait := s.queue.popNext(now)
 		var snap *decide.Snapshot
 		var pod *decide.PodInfo
 		var cycle uint64
 		if qp != nil {
 			pod = qp.pod
-			s.cluster.RemovePod(pod.Object.UID) // reserveNode may have counted it
+			s.preparePodLocked(pod)
 			snap = s.cluster.Snapshot()
-			pod.ServiceGroups = s.serviceGroups(pod.Object)
 			s.cycle++
 			cycle = s.cycle
 		}
 		s.mu.Unlock()
 		if qp != nil {
-			s.schedulePod(ctx, qp, pod, snap, cycle)
+			if pod.PodGroup == "" || !s.scheduleMember(ctx, qp, pod) {
+				s.schedulePod(ctx, qp, pod, snap, cycle)
+			}
 			continue
 		}
 		if wait <= 0 || wait > Heartbeat {
@@ -98,12 +121,24 @@ func (s *session) schedulePods(ctx context.Context) {
 	}
 }
 
+// preparePodLocked readies a pod that was taken off the queue for a decision.
+func (s *session) preparePodLocked(pod *decide.PodInfo) {
+	s.cluster.RemovePod(pod.Object.UID) // reserveNode may have counted it
+	pod.ServiceGroups, pod.Profile = s.serviceGroups(pod.Object), s.config.Load().Profiles[pod.Object.Spec.SchedulerName]
+}
+
 // schedulePod decides on one pod and starts its binding, or reports why it must
 // wait.
 func (s *session) schedulePod(ctx context.Context, qp *queuedPod, pod *decide.PodInfo, snap *decide.Snapshot, cycle uint64) {
 	pending, blocked := s.scheduler.checkClaims(pod)
 	if blocked == "" {
 		blocked = s.checkDevices(ctx, pod)
+	}
+	if blocked == "" {
+		if err := s.askExtenders(ctx, pod, func() []*decide.Node { return decide.FeasibleNodes(snap, pod) }); err != nil {
+			s.retryAfterError(qp, pod.Object, err)
+			return
+		}
 	}
 	began := time.Now()
 	d, err := s.decidePod(pod, snap, cycle, blocked)
@@ -125,17 +160,12 @@ func (s *session) schedulePod(ctx context.Context, qp *queuedPod, pod *decide.Po
 		s.runAsync(ctx, func() { s.bindClaims(ctx, qp, pod, n, pending) })
 		return
 	}
-	placed := *pod
-	placed.Object = pod.Object.DeepCopy()
-	placed.Object.Spec.NodeName = d.Node
 	s.mu.Lock()
 	if s.queue.pods[pod.Object.UID] != qp { // deleted meanwhile
 		s.mu.Unlock()
 		return
 	}
-	s.cluster.ClearNomination(pod.Object.UID)
-	s.cluster.SetPod(d.Node, &placed)
-	s.assumed[pod.Object.UID] = true
+	s.assumePodLocked(qp, pod, snap.Node(d.Node))
 	s.mu.Unlock()
 	held := s.holdDevices(pod, d.Node)
 	s.runAsync(ctx, func() {
@@ -143,6 +173,17 @@ func (s *session) schedulePod(ctx context.Context, qp *queuedPod, pod *decide.Po
 			s.bindPod(ctx, qp, pod.Object, d.Node)
 		}
 	})
+}
+
+// assumePodLocked counts a pod on the node that it is about to be bound to.
+func (s *session) assumePodLocked(qp *queuedPod, pod *decide.PodInfo, n *decide.Node) {
+	placed, object := *pod, *pod.Object // nobody changes what the copies share
+	object.Spec.NodeName = n.Name
+	placed.Object, placed.Verdicts, placed.Devices = &object, nil, nil
+	s.cluster.ClearNomination(object.UID)
+	s.cluster.SetPod(n.Name, &placed)
+	s.assumed[object.UID] = true
+	qp.locality = decide.DescribeLocality(n, pod)
 }
 
 // reserveNode counts a pod on its node while its volumes are bound, so that no
@@ -183,15 +224,25 @@ func (s *session) serviceGroups(p *corev1.Pod) []string {
 
 // decidePod runs the rules and turns a panic into an error.
 func (s *session) decidePod(pod *decide.PodInfo, snap *decide.Snapshot, cycle uint64, blocked string) (d decide.Decision, err error) {
+	err = catchPanic(func() error {
+		if blocked != "" {
+			d = decide.Decision{Blocked: blocked, Nodes: snap.Len()}
+		} else {
+			d = decide.Pod(snap, pod, maphash.Comparable(s.scheduler.seed, cycle))
+		}
+		return nil
+	})
+	return d, err
+}
+
+// catchPanic returns the error of rules that it runs, or their panic as one.
+func catchPanic(rules func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("decide pod: panic: %v\n%s", p, debug.Stack())
 		}
 	}()
-	if blocked != "" {
-		return decide.Decision{Blocked: blocked, Nodes: snap.Len()}, nil
-	}
-	return decide.Pod(snap, pod, maphash.Comparable(s.scheduler.seed, cycle)), nil
+	return rules()
 }
 
 // handlePanic retries a pod whose decision panicked, at most maxPanics times.

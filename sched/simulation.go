@@ -12,12 +12,13 @@ import (
 // It changes nothing outside itself, and is not safe for concurrent use.
 type Simulation struct {
 	scheduler *Scheduler
+	profiles  map[string]*decide.Profile
 	cluster   *decide.Cluster
 	devices   simulatedDevices
 }
 
 // NewSimulation returns a cluster without nodes and pods. Namespaces and volumes are those that the
-// informers show; the scheduler need not run.
+// informers show; the scheduler need not run. Extenders are not asked.
 func (s *Scheduler) NewSimulation() *Simulation {
 	c := decide.NewCluster()
 	for _, obj := range s.namespaces.GetStore().List() {
@@ -25,7 +26,8 @@ func (s *Scheduler) NewSimulation() *Simulation {
 			c.SetNamespace(n.Name, n.Labels)
 		}
 	}
-	return &Simulation{scheduler: s, cluster: c}
+	now, _ := s.loadConfig() // the holder of the role tells of an error
+	return &Simulation{scheduler: s, profiles: now.Profiles, cluster: c}
 }
 
 // SetNode adds a node, with the pods that are set on it.
@@ -47,6 +49,7 @@ func (s *Simulation) SetPod(p *corev1.Pod, node string) {
 // Judge returns a function that says why a node does not fit a pod that is on none, "" if it does.
 func (s *Simulation) Judge(p *corev1.Pod) func(node string) string {
 	pod := decide.NewPodInfo(p)
+	pod.Profile = s.profiles[p.Spec.SchedulerName]
 	if _, blocked := s.scheduler.checkClaims(pod); blocked != "" {
 		return func(string) string { return blocked }
 	}

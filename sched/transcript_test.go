@@ -17,6 +17,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	schedulingv1beta1 "k8s.io/api/scheduling/v1beta1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -79,16 +80,18 @@ type world struct {
 	shown    int      // actions
 	failures []string // of the next bindings
 	stop     func()
+
+	unbindable map[string]bool // pods whose every binding is refused
 }
 
 func newWorld(t *testing.T) *world {
 	t.Helper()
-	w := &world{T: t, client: fake.NewClientset(), recorder: events.NewFakeRecorder(1000)}
+	w := &world{T: t, client: fake.NewClientset(), recorder: events.NewFakeRecorder(1000), unbindable: map[string]bool{}}
 	w.client.PrependReactor("create", "pods", w.bind)
 	w.client.PrependReactor("delete", "pods", w.terminate)
 	factory := informers.NewSharedInformerFactory(kubernetes.Interface(w.client), 0)
 	var err error
-	w.sched, err = sched.New(sched.Config{Volumes: true, Kit: component.Kit{
+	w.sched, err = sched.New(sched.Config{Volumes: true, ConfigMaps: factory.Core().V1().ConfigMaps().Informer(), Kit: component.Kit{
 		Client: w.client, Informers: factory, Recorder: w.recorder, Log: slog.New(slog.DiscardHandler),
 	}})
 	if err != nil {
@@ -126,10 +129,13 @@ func (w *world) bind(a clienttesting.Action) (bool, runtime.Object, error) {
 	if len(w.failures) > 0 {
 		how, w.failures = w.failures[0], w.failures[1:]
 	}
-	if how == "refused" {
+	if how == "refused" || w.unbindable[b.Name] {
 		return true, nil, errors.New("the API is busy")
 	}
-	err := w.changePod(b.Name, func(p *corev1.Pod) { p.Spec.NodeName = b.Target.Name })
+	err := w.changePod(b.Name, func(p *corev1.Pod) {
+		p.Spec.NodeName, p.Status.NominatedNodeName = b.Target.Name, ""
+		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}}
+	})
 	if how == "unanswered" {
 		err = context.DeadlineExceeded
 	}
@@ -173,9 +179,12 @@ func (w *world) runCommand(f []string) error {
 			name = word
 		}
 	}
+	if known, err := w.runGroupCommand(f[0], name, options); known {
+		return err
+	}
 	switch f[0] {
 	case "node": // node n1 cpu=2: it comes
-		return w.client.Tracker().Add(node(name, cmp.Or(options["cpu"], "4")))
+		return w.client.Tracker().Add(nodeWith(name, options))
 	case "pod": // pod web cpu=1: a user makes it
 		return w.client.Tracker().Add(podWith(name, options))
 	case "resize", "label", "open": // of a pod
@@ -295,6 +304,7 @@ func podWith(name string, options map[string]string) *corev1.Pod {
 	if gate := options["gate"]; gate != "" {
 		p.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: gate}}
 	}
+	addGroupAndDeadline(p, options)
 	p.Spec.SchedulerName = cmp.Or(options["scheduler"], p.Spec.SchedulerName)
 	return p
 }
@@ -325,6 +335,8 @@ func describeWrite(a clienttesting.Action) string {
 		switch o := a.GetObject().(type) {
 		case *corev1.Binding:
 			return "bind " + o.Name + " to " + o.Target.Name
+		case *schedulingv1beta1.PodGroup:
+			return describeGroup(o)
 		case *corev1.PersistentVolume:
 			return "volume " + o.Name + " is for " + o.Spec.ClaimRef.Name
 		}

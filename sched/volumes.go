@@ -31,7 +31,7 @@ func (s *Scheduler) checkClaims(pod *decide.PodInfo) (pending []*corev1.Persiste
 	if s.volumes == nil {
 		return nil, ""
 	}
-	pod.VolumeAffinities, pod.UnboundClaims, pod.VolumeZones, pod.ExclusiveClaims = nil, nil, nil, nil
+	pod.VolumeAffinities, pod.UnboundClaims, pod.VolumeZones, pod.ExclusiveClaims, pod.LocalClaims = nil, nil, nil, nil, nil
 	for _, name := range attachment.ClaimNames(pod.Object) {
 		claim, err := s.volumes.claims.PersistentVolumeClaims(pod.Object.Namespace).Get(name)
 		if err != nil {
@@ -61,7 +61,7 @@ func (s *Scheduler) checkClaims(pod *decide.PodInfo) (pending []*corev1.Persiste
 			return nil, fmt.Sprintf("persistentvolume %q has a malformed node affinity", pv.Name)
 		}
 		if sel != nil {
-			pod.VolumeAffinities = append(pod.VolumeAffinities, sel)
+			pod.VolumeAffinities, pod.LocalClaims = append(pod.VolumeAffinities, sel), append(pod.LocalClaims, name)
 		}
 		pod.VolumeZones = append(pod.VolumeZones, volumeZones(pv)...)
 	}
@@ -111,7 +111,7 @@ const noProvisioner = "kubernetes.io/no-provisioner"
 func (s *Scheduler) findVolumeCandidates(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) decide.UnboundClaim {
 	w := decide.UnboundClaim{
 		Provisioned: class.Provisioner != noProvisioner, Topology: allowedTopology(class), SelectedNode: claim.Annotations[selectedNodeAnnotation],
-		Bytes: claim.Spec.Resources.Requests.Storage().Value(),
+		Name: claim.Name, Bytes: claim.Spec.Resources.Requests.Storage().Value(),
 	}
 	if w.Provisioned {
 		w.Space, w.SpaceKnown = s.nodesWithCapacity(claim, class)

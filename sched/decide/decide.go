@@ -48,16 +48,19 @@ type rule struct {
 // by the first.
 func allRules() []rule {
 	return []rule{
+		{RuleGangDomain, gangDomainFilter},
 		{RuleUnschedulable, unschedulableFilter},
 		{RuleName, nodeNameFilter},
 		{RuleTaints, taintFilter},
 		{RuleAffinity, nodeAffinityFilter},
+		{RuleFeatures, declaredFeaturesFilter},
 		{RulePorts, hostPortFilter},
 		{RuleResources, resourceFilter},
 		{RuleVolumeLimits, volumeLimitFilter},
 		{RuleVolumes, volumeFilter},
 		{RuleVolumeZone, volumeZoneFilter},
 		{RuleExclusiveClaims, exclusiveClaimFilter},
+		{RuleExtenders, extenderFilter},
 		{RuleSpread, topologySpreadFilter},
 		{RuleInterPod, interPodFilter},
 		{RuleDevices, deviceFilter},
@@ -66,6 +69,10 @@ func allRules() []rule {
 
 // The rules have the names of upstream's plugins.
 const (
+	RuleGang            = "GangScheduling" // no filter: it refuses a pod for the sake of its group
+	RuleGangDomain      = "TopologyPlacementGenerator"
+	RuleExtenders       = "Extenders" // upstream has no plugin for them
+	RuleFeatures        = "NodeDeclaredFeatures"
 	RuleUnschedulable   = "NodeUnschedulable"
 	RuleName            = "NodeName"
 	RuleTaints          = "TaintToleration"
@@ -123,7 +130,7 @@ func chooseNode(s *Snapshot, p *PodInfo, feasible []*Node, seed uint64) *Node {
 			return n
 		}
 	}
-	return bestNode(s, p, feasible, seed)
+	return bestNode(s, p, p.profile().sampleNodes(feasible, len(s.nodes), seed), seed)
 }
 
 // activeFilters are the filters of the rules that may refuse a node for one pod.
@@ -138,6 +145,9 @@ func newFilters(s *Snapshot, p *PodInfo) activeFilters {
 	all := allRules()
 	filters := make(activeFilters, 0, len(all))
 	for _, r := range all {
+		if p.profile().DisabledRules[r.name] {
+			continue
+		}
 		if f := r.newFilter(s, p); f != nil {
 			filters = append(filters, activeFilter{r.name, f})
 		}

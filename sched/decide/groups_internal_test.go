@@ -70,16 +70,17 @@ func TestGroupEndsWithItsLastPod(t *testing.T) {
 	}
 }
 
-func TestImageNamesAreComparedWithTheirTag(t *testing.T) {
-	for name, want := range map[string]string{
-		"busybox":                         "busybox:latest",
-		"example.com:5000/busybox":        "example.com:5000/busybox:latest",
-		"example.com:5000/busybox:1":      "example.com:5000/busybox:1",
-		"example.com/busybox@sha256:abcd": "example.com/busybox@sha256:abcd",
-		"":                                "",
+func TestImagesAreNamedAsEnginesNameThem(t *testing.T) {
+	for image, want := range map[string]string{
+		"nginx":                      "docker.io/library/nginx:latest",
+		"docker.io/nginx:1":          "docker.io/library/nginx:1",
+		"team/app":                   "docker.io/team/app:latest",
+		"localhost/app":              "localhost/app:latest",
+		"example.com:5000/app":       "example.com:5000/app:latest",
+		"example.com/app:1@sha256:a": "example.com/app@sha256:a",
 	} {
-		if got := withDefaultTag(name); got != want {
-			t.Errorf("%q is compared as %q, want %q", name, got, want)
+		if got := fullImageName(image); got != want {
+			t.Errorf("%s: got %s, want %s", image, got, want)
 		}
 	}
 }

@@ -1,6 +1,8 @@
 package decide
 
 import (
+	"time"
+
 	corev1 "k8s.io/api/core/v1"
 	resourcehelper "k8s.io/component-helpers/resource"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
@@ -17,9 +19,19 @@ type PodInfo struct {
 	// Group names the replicas that the pod is spread with: those in its
 	// namespace with the same labels, whatever their revision.
 	Group string
+	// PodGroup is the "namespace/name" of the PodGroup that the pod is scheduled with, or "".
+	PodGroup string
+	// StartBy is the pod's deadline, zero if it has none.
+	StartBy time.Time
 
 	// The caller sets the fields from here to ServiceGroups.
 
+	// Profile is that of the pod's scheduler name; nil: the defaults.
+	Profile *Profile
+	// Verdicts are nil if no extender was asked.
+	Verdicts *Verdicts
+	// LocalClaims are the pod's claims whose volumes only some nodes reach.
+	LocalClaims []string
 	// VolumeAffinities are the node affinities of the pod's bound volumes.
 	VolumeAffinities []*nodeaffinity.NodeSelector
 	// Blocked is the reason why no node could run the pod as things are.
@@ -40,7 +52,8 @@ type PodInfo struct {
 	// spread with them as with its own Group.
 	ServiceGroups []string
 
-	claims          []string // names of the pod's claims
+	claims          []string        // names of the pod's claims
+	domain          *topologyDomain // the one that is tried for the pod's gang
 	ports           []hostPort
 	requiredNodes   nodeaffinity.RequiredNodeAffinity
 	hasNodeAffinity bool // has a node selector or required node affinity
@@ -64,7 +77,7 @@ func NewPodInfo(p *corev1.Pod) *PodInfo {
 	list := resourcehelper.PodRequests(p, resourcehelper.PodResourcesOptions{UseStatusResources: true})
 	out := &PodInfo{
 		Object: p, Requests: resourcesFromList(list), Group: groupOf(p), claims: attachment.ClaimNames(p), ports: hostPortsOf(p),
-		requiredNodes: nodeaffinity.GetRequiredNodeAffinity(p),
+		requiredNodes: nodeaffinity.GetRequiredNodeAffinity(p), PodGroup: PodGroupOf(p), StartBy: StartBy(p),
 	}
 	out.hasNodeAffinity = len(p.Spec.NodeSelector) > 0
 	if p.Spec.Priority != nil {
@@ -87,6 +100,28 @@ func NewPodInfo(p *corev1.Pod) *PodInfo {
 		out.parseInterPodAffinity(a)
 	}
 	return out
+}
+
+// PodGroupOf returns the "namespace/name" of the pod's PodGroup, "" if it names none.
+func PodGroupOf(p *corev1.Pod) string {
+	if g := p.Spec.SchedulingGroup; g != nil && g.PodGroupName != nil {
+		return p.Namespace + "/" + *g.PodGroupName
+	}
+	return ""
+}
+
+// StartByAnnotation has the time (RFC 3339) by which a pod should run. Among pods of equal
+// priority the earliest is scheduled first.
+const StartByAnnotation = "mesh.skein.dev/start-by"
+
+// StartBy returns the pod's deadline, zero if it has none or the annotation is no time.
+func StartBy(p *corev1.Pod) time.Time {
+	text := p.Annotations[StartByAnnotation]
+	if text == "" {
+		return time.Time{}
+	}
+	at, _ := time.Parse(time.RFC3339, text) // zero with an error
+	return at
 }
 
 // hostPort is a port that a pod takes on its node; an empty ip means all

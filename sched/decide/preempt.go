@@ -33,13 +33,6 @@ type Preemption struct {
 	Message string
 }
 
-// Preemption is tried on maxCandidates nodes, or on one in candidateShare if
-// that is more.
-const (
-	maxCandidates  = 100
-	candidateShare = 10
-)
-
 // The reasons why preemption does not help on a node, in upstream's words.
 const (
 	reasonNotHelpful = "Preemption is not helpful for scheduling"
@@ -57,7 +50,7 @@ func Preempt(s *Snapshot, p *PodInfo, d Decision, budgets []Budget) Preemption {
 	count := map[string]int{}
 	filters := newFilters(s, p)
 	var best *victimSet
-	tried, limit := 0, max(maxCandidates, len(s.nodes)/candidateShare)
+	tried, limit, indivisible := 0, p.profile().countCandidates(len(s.nodes)), s.listIndivisible(p)
 	for _, r := range d.Refusals {
 		n := s.Node(r.Node)
 		if n == nil || !mayPreemptionHelp(r) || n.isTooSmallFor(p) {
@@ -68,7 +61,7 @@ func Preempt(s *Snapshot, p *PodInfo, d Decision, budgets []Budget) Preemption {
 			break
 		}
 		tried++
-		c, why := filters.selectVictims(n, p, budgets)
+		c, why := filters.selectWholeVictims(n, p, budgets, indivisible)
 		if c == nil {
 			for _, w := range why {
 				count[w]++
@@ -90,17 +83,25 @@ func whyIneligible(s *Snapshot, p *PodInfo) string {
 	if pp := p.Object.Spec.PreemptionPolicy; pp != nil && *pp == corev1.PreemptNever {
 		return "preemption: not eligible due to preemptionPolicy=Never."
 	}
+	if awaitsVictims(s, p) {
+		return "preemption: not eligible due to a terminating pod on the nominated node."
+	}
+	return ""
+}
+
+// awaitsVictims reports whether a preempted pod is still ending on the node that p is nominated for.
+func awaitsVictims(s *Snapshot, p *PodInfo) bool {
 	for _, n := range s.nodes {
 		if !n.isNominatedFor(p) {
 			continue
 		}
 		for _, other := range n.pods {
 			if other.Priority < p.Priority && other.Object.DeletionTimestamp != nil && isPreempted(other.Object) {
-				return "preemption: not eligible due to a terminating pod on the nominated node."
+				return true
 			}
 		}
 	}
-	return ""
+	return false
 }
 
 // isPreempted reports whether the pod ends because the scheduler preempted it.
@@ -128,7 +129,7 @@ func mayPreemptionHelp(r Refusal) bool {
 func (n *Node) isTooSmallFor(p *PodInfo) bool {
 	free := *n
 	free.used = Resources{}
-	return resourceFilter(nil, p)(&free) != nil
+	return !p.profile().DisabledRules[RuleResources] && resourceFilter(nil, p)(&free) != nil
 }
 
 // victimSet is the deletion of some pods on one node.
@@ -183,10 +184,12 @@ func (all activeFilters) selectVictims(n *Node, p *PodInfo, budgets []Budget) (v
 	return c, nil
 }
 
-// compareImportance orders pods, the most important first: by priority, then the
-// longest-running.
+// compareImportance orders pods, the most important first: by priority, then those of a
+// pod group, then the longest-running.
 func compareImportance(a, b *PodInfo) int {
-	return cmp.Or(cmp.Compare(b.Priority, a.Priority), startTime(a).Compare(startTime(b)), strings.Compare(string(a.Object.UID), string(b.Object.UID)))
+	inGroup := func(p *PodInfo) int { return min(len(p.PodGroup), 1) }
+	return cmp.Or(cmp.Compare(b.Priority, a.Priority), inGroup(b)-inGroup(a),
+		startTime(a).Compare(startTime(b)), strings.Compare(string(a.Object.UID), string(b.Object.UID)))
 }
 
 // startTime is when the pod started, or was created if it has not.
@@ -207,13 +210,10 @@ func splitByBudget(all []*PodInfo, budgets []Budget) (breaking, free []*PodInfo)
 	for _, p := range all {
 		breaks := false
 		for i := range budgets {
-			b := &budgets[i]
-			if len(p.Object.Labels) == 0 || b.Namespace != p.Object.Namespace || b.Selector.Empty() || b.DisruptedPods[p.Object.Name] ||
-				!b.Selector.Matches(labels.Set(p.Object.Labels)) {
-				continue
+			if budgets[i].covers(p) {
+				left[i]--
+				breaks = breaks || left[i] < 0
 			}
-			left[i]--
-			breaks = breaks || left[i] < 0
 		}
 		if breaks {
 			breaking = append(breaking, p)
@@ -222,6 +222,12 @@ func splitByBudget(all []*PodInfo, budgets []Budget) (breaking, free []*PodInfo)
 		}
 	}
 	return breaking, free
+}
+
+// covers reports whether the pod's deletion would count against the budget.
+func (b *Budget) covers(p *PodInfo) bool {
+	return len(p.Object.Labels) > 0 && b.Namespace == p.Object.Namespace && !b.Selector.Empty() && !b.DisruptedPods[p.Object.Name] &&
+		b.Selector.Matches(labels.Set(p.Object.Labels))
 }
 
 // compareCost is negative if deleting c's pods does less harm than deleting o's.

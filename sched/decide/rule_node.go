@@ -37,13 +37,17 @@ func unschedulableFilter(_ *Snapshot, p *PodInfo) filter {
 }
 
 // nodeAffinityFilter refuses nodes outside the pod's selector and required
-// affinity.
+// affinity, or outside that of its profile.
 func nodeAffinityFilter(_ *Snapshot, p *PodInfo) filter {
-	if !p.hasNodeAffinity {
+	added := p.profile().RequiredNodes
+	if !p.hasNodeAffinity && added == nil {
 		return nil
 	}
-	why := oneReason(ReasonAffinity)
+	why, enforced := oneReason(ReasonAffinity), oneReason(ReasonAddedAffinity)
 	return func(n *Node) []string {
+		if added != nil && !added.Match(n.Object) {
+			return enforced
+		}
 		if ok, err := p.requiredNodes.Match(n.Object); err != nil || !ok {
 			return why
 		}

@@ -10,7 +10,7 @@ import (
 // resourceFilter refuses nodes whose free amounts are smaller than the requests.
 func resourceFilter(_ *Snapshot, p *PodInfo) filter {
 	req := p.Requests
-	others := slices.Sorted(maps.Keys(req.Other))
+	others := slices.DeleteFunc(slices.Sorted(maps.Keys(req.Other)), p.profile().ignoresResource)
 	fits := func(n *Node) bool {
 		if n.used.Pods+1 > n.allocatable.Pods || isInsufficient(req.CPU, n.used.CPU, n.allocatable.CPU) ||
 			isInsufficient(req.Memory, n.used.Memory, n.allocatable.Memory) ||

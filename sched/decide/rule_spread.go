@@ -2,8 +2,10 @@ package decide
 
 import (
 	"math"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 )
 
@@ -17,12 +19,32 @@ type spreadConstraint struct {
 	secondMin int            // the fewest pods in any other domain
 }
 
+// listSpreadConstraints returns the pod's constraints. A replica that has none, of a Service or of a
+// controller that keeps replicas, gets those of its profile, for the pods with its labels.
+func (p *PodInfo) listSpreadConstraints() []corev1.TopologySpreadConstraint {
+	own, defaults := p.Object.Spec.TopologySpreadConstraints, p.profile().DefaultConstraints
+	if len(own) > 0 || len(defaults) == 0 {
+		return own
+	}
+	owner, shared := metav1.GetControllerOfNoCopy(p.Object), groupLabels(p.Object)
+	isReplica := len(p.ServiceGroups) > 0 || owner != nil && slices.Contains([]string{"ReplicaSet", "ReplicationController", "StatefulSet"}, owner.Kind)
+	if !isReplica || len(shared) == 0 {
+		return nil
+	}
+	defaults = slices.Clone(defaults)
+	for i := range defaults {
+		defaults[i].LabelSelector = &metav1.LabelSelector{MatchLabels: shared}
+	}
+	return defaults
+}
+
 // newSpreadConstraints parses the pod's constraints with this whenUnsatisfiable
 // and counts the pods that they select.
 func newSpreadConstraints(s *Snapshot, p *PodInfo, when corev1.UnsatisfiableConstraintAction) []spreadConstraint {
 	var out []spreadConstraint
-	for i := range p.Object.Spec.TopologySpreadConstraints {
-		c := &p.Object.Spec.TopologySpreadConstraints[i]
+	all := p.listSpreadConstraints()
+	for i := range all {
+		c := &all[i]
 		if c.WhenUnsatisfiable != when {
 			continue
 		}

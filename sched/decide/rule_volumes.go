@@ -9,6 +9,7 @@ import (
 
 // UnboundClaim is a claim that is bound together with its pod.
 type UnboundClaim struct {
+	Name string
 	// Candidates are the volumes that it may be bound to, the best first.
 	Candidates []VolumeCandidate
 	// Provisioned is whether a volume can be made for it, on the nodes of

@@ -10,23 +10,32 @@ const maxScore = 100
 // scorer scores each node from 0 to maxScore in out, which starts at zero. It
 // returns false if it does not distinguish nodes for this pod.
 type scorer struct {
+	plugin string // by whose name a profile gives it another weight
 	weight int64
 	score  func(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool
 }
 
+// The plugins of upstream that score, and have no rule.
+const (
+	ScorerBalance = "NodeResourcesBalancedAllocation"
+	ScorerImages  = "ImageLocality"
+)
+
 // allScorers returns the scorers with their weights, which are upstream's.
 func allScorers() []scorer {
 	return []scorer{
-		{3, scoreTaints},
-		{2, scoreNodeAffinity},
-		{2, scoreInterPodAffinity},
-		{2, scoreTopologySpread},
-		{2, scoreGroupSpread},
-		{2, scoreDevices},
-		{1, scoreLeastAllocated},
-		{1, scoreBalancedAllocation},
-		{1, scoreImageLocality},
-		{1, scoreStorageCapacity},
+		{RuleTaints, 3, scoreTaints},
+		{RuleAffinity, 2, scoreNodeAffinity},
+		{RuleInterPod, 2, scoreInterPodAffinity},
+		{RuleSpread, 2, scoreTopologySpread},
+		{RuleSpread, 2, scoreGroupSpread},
+		{RuleDevices, 2, scoreDevices},
+		{RuleResources, 1, scoreLeastAllocated},
+		{RuleResources, 1, scoreStrategy},
+		{ScorerBalance, 1, scoreBalancedAllocation},
+		{ScorerImages, 1, scoreImageLocality},
+		{RuleVolumes, 1, scoreStorageCapacity},
+		{RuleExtenders, 1, scoreExtenders},
 	}
 }
 
@@ -39,8 +48,11 @@ func bestNode(s *Snapshot, p *PodInfo, nodes []*Node, seed uint64) *Node {
 	total := make([]int64, len(nodes))
 	scores := make([]int64, len(nodes))
 	for _, sc := range allScorers() {
+		if weight, ok := p.profile().Weights[sc.plugin]; ok {
+			sc.weight = weight
+		}
 		clear(scores)
-		if !sc.score(s, p, nodes, scores) {
+		if sc.weight == 0 || !sc.score(s, p, nodes, scores) {
 			continue
 		}
 		for i, m := range scores {

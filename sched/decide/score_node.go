@@ -2,9 +2,9 @@ package decide
 
 import (
 	"math"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 )
 
 // scoreTaints prefers nodes with few PreferNoSchedule taints that the pod does
@@ -24,13 +24,16 @@ func scoreTaints(_ *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool {
 	return any
 }
 
-// scoreNodeAffinity prefers nodes that match the pod's preferred node affinity.
+// scoreNodeAffinity prefers nodes that match the pod's preferred node affinity, and that of its profile.
 func scoreNodeAffinity(_ *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool {
-	if p.preferredNodes == nil {
+	added := p.profile().PreferredNodes
+	if p.preferredNodes == nil && added == nil {
 		return false
 	}
-	for i, n := range nodes {
-		out[i] = p.preferredNodes.Score(n.Object)
+	for _, terms := range []*nodeaffinity.PreferredSchedulingTerms{p.preferredNodes, added} {
+		for i := 0; terms != nil && i < len(nodes); i++ {
+			out[i] += terms.Score(nodes[i].Object)
+		}
 	}
 	normalizeScores(out, false)
 	return true
@@ -38,6 +41,9 @@ func scoreNodeAffinity(_ *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool
 
 // scoreLeastAllocated prefers nodes with much CPU and memory left.
 func scoreLeastAllocated(_ *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool {
+	if p.profile().Strategy != nil {
+		return false
+	}
 	for i, n := range nodes {
 		out[i] = (freeShare(p.scoreRequests.CPU, n.usedForScoring.CPU, n.allocatable.CPU) + freeShare(p.scoreRequests.Memory, n.usedForScoring.Memory, n.allocatable.Memory)) / 2
 	}
@@ -55,6 +61,9 @@ func freeShare(want, used, have int64) int64 {
 // scoreBalancedAllocation prefers nodes whose CPU and memory would be used in
 // like proportion.
 func scoreBalancedAllocation(_ *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool {
+	if names := p.profile().BalancedResources; names != nil {
+		return scoreBalanceOf(names, p, nodes, out)
+	}
 	if p.Requests.CPU == 0 && p.Requests.Memory == 0 {
 		return false // best effort: nothing to balance
 	}
@@ -72,46 +81,4 @@ func usedShare(used, have int64) float64 {
 		return 1
 	}
 	return min(1, float64(used)/float64(have))
-}
-
-// An image counts by its size between these bounds, for each container.
-const (
-	minImageBytes = 23 << 20
-	maxImageBytes = 1000 << 20
-)
-
-// scoreImageLocality prefers nodes that have the pod's images. An image counts
-// less if few nodes have it; else all pods would go to the first node that
-// pulled it.
-func scoreImageLocality(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool {
-	known := false
-	images := make([]string, 0, len(p.Object.Spec.Containers))
-	for _, c := range p.Object.Spec.Containers {
-		name := withDefaultTag(c.Image)
-		images = append(images, name)
-		known = known || s.nodesWithImage[name] > 0
-	}
-	if !known {
-		return false
-	}
-	high := int64(maxImageBytes * len(images))
-	for i, n := range nodes {
-		sum := int64(0)
-		for _, name := range images {
-			if size, ok := n.images[name]; ok {
-				sum += size * int64(s.nodesWithImage[name]) / int64(len(s.nodes))
-			}
-		}
-		out[i] = maxScore * (min(max(sum, minImageBytes), high) - minImageBytes) / (high - minImageBytes)
-	}
-	return true
-}
-
-// withDefaultTag adds the tag latest to an image name without tag and digest.
-func withDefaultTag(image string) string {
-	last := image[strings.LastIndexByte(image, '/')+1:]
-	if image == "" || strings.ContainsAny(last, ":@") {
-		return image
-	}
-	return image + ":latest"
 }

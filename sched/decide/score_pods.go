@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 )
 
 // scoreGroupSpread prefers zones, and within them nodes, with few replicas of
@@ -13,7 +14,7 @@ import (
 // preferences it counts half, about as upstream's default constraints do.
 func scoreGroupSpread(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool {
 	groups := p.spreadGroups()
-	if len(groups) == 0 || len(p.Object.Spec.TopologySpreadConstraints) > 0 {
+	if len(groups) == 0 || len(p.Object.Spec.TopologySpreadConstraints) > 0 || p.profile().DefaultConstraints != nil {
 		return false
 	}
 	perZone := map[string]int{}
@@ -90,11 +91,12 @@ func scoreTopologySpread(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bo
 
 // scoreInterPodAffinity prefers nodes by the pod's preferred terms and by those
 // of bound pods that match it. A required affinity term of a bound pod counts as
-// one of weight 1.
+// one of weight 1, or as the profile says.
 func scoreInterPodAffinity(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool {
-	if len(p.preferredTerms) == 0 && len(s.withAffinityPods) == 0 {
+	if len(p.preferredTerms) == 0 && (len(s.withAffinityPods) == 0 || p.profile().IgnoreTermsOfBoundPods) {
 		return false
 	}
+	hardWeight := ptr.Deref(p.profile().HardAffinityWeight, 1)
 	sum := map[topologyDomain]int64{}
 	add := func(n *Node, t *affinityTerm, weight int64) {
 		if v, ok := n.Object.Labels[t.key]; ok {
@@ -121,7 +123,7 @@ func scoreInterPodAffinity(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) 
 			}
 			for i := range other.affinity {
 				if other.affinity[i].matchesPod(s, p) {
-					add(n, &other.affinity[i], 1)
+					add(n, &other.affinity[i], hardWeight)
 				}
 			}
 		}

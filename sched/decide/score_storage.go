@@ -11,7 +11,10 @@ func scoreStorageCapacity(_ *Snapshot, p *PodInfo, nodes []*Node, out []int64) b
 		}
 		claims++
 		for j, n := range nodes {
-			if free := c.freeBytes(n); free > c.Bytes {
+			switch free, shape := c.freeBytes(n), p.profile().StorageShape; {
+			case free > 0 && shape != nil:
+				out[j] += shape.scoreShare(usedShare(c.Bytes, free))
+			case free > c.Bytes:
 				out[j] += int64(maxScore * (1 - float64(c.Bytes)/float64(free)))
 			}
 		}

@@ -40,10 +40,14 @@ type Snapshot struct {
 	namespaces       map[string]labels.Set
 	nodesWithImage   map[string]int // number of nodes by image
 	zoneCount        int
+	indivisible      map[string]bool // pod groups that are preempted as a whole
 }
 
 // Len is the number of nodes.
 func (s *Snapshot) Len() int { return len(s.nodes) }
+
+// Nodes returns all nodes; the slice is shared.
+func (s *Snapshot) Nodes() []*Node { return s.nodes }
 
 // Node is an immutable node of a snapshot.
 func (s *Snapshot) Node(name string) *Node {
@@ -66,6 +70,7 @@ type Cluster struct {
 	changedNodes map[string]bool // since lastSnapshot
 	nominated    map[types.UID]string
 	groups       groupIndex
+	indivisible  map[string]bool
 }
 
 type placement struct {
@@ -100,7 +105,7 @@ func (c *Cluster) SetNode(obj *corev1.Node) {
 	images := make(map[string]int64, len(obj.Status.Images))
 	for _, im := range obj.Status.Images {
 		for _, name := range im.Names {
-			images[name] = im.SizeBytes
+			images[fullImageName(name)] = im.SizeBytes
 		}
 	}
 	if n.Object == nil || n.Zone != obj.Labels[corev1.LabelTopologyZone] || !maps.Equal(n.images, images) {
@@ -200,7 +205,7 @@ func (c *Cluster) Snapshot() *Snapshot {
 	if !c.rebuildAll && len(c.changedNodes) == 0 {
 		return c.lastSnapshot
 	}
-	s := &Snapshot{namespaces: c.namespaces, nodesWithImage: c.lastSnapshot.nodesWithImage, zoneCount: c.lastSnapshot.zoneCount}
+	s := &Snapshot{namespaces: c.namespaces, indivisible: c.indivisible, nodesWithImage: c.lastSnapshot.nodesWithImage, zoneCount: c.lastSnapshot.zoneCount}
 	if c.rebuildAll {
 		s.nodes = make([]*Node, 0, len(c.nodes))
 		for _, name := range slices.Sorted(maps.Keys(c.nodes)) {

@@ -17,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	schedulingv1beta1 "k8s.io/api/scheduling/v1beta1"
 	storagev1 "k8s.io/api/storage/v1"
 )
 
@@ -30,6 +31,7 @@ func specs() []any {
 		corev1.PersistentVolumeSpec{},
 		batchv1.JobSpec{},
 		batchv1.CronJobSpec{},
+		schedulingv1beta1.PodGroupSpec{},
 		appsv1.DeploymentSpec{},
 		appsv1.ReplicaSetSpec{},
 		corev1.ReplicationControllerSpec{},

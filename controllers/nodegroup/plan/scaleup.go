@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"runtime"
 	"slices"
 	"strings"
@@ -248,7 +249,7 @@ func (p *planner) imagineNode(template *corev1.Node) *corev1.Node {
 // renameNode returns a node that is like n in all but its name, also where labels repeat that.
 func renameNode(n *corev1.Node, name string) *corev1.Node {
 	out := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{}}, Spec: corev1.NodeSpec{Taints: n.Spec.Taints}}
-	out.Status.Allocatable = n.Status.Allocatable
+	out.Status.Allocatable, out.Status.DeclaredFeatures = n.Status.Allocatable, n.Status.DeclaredFeatures
 	for key, value := range n.Labels {
 		if out.Labels[key] = value; value == n.Name && value != "" && key != GroupLabel {
 			out.Labels[key] = name
@@ -281,6 +282,11 @@ func (p *planner) findTemplate(g *group) *corev1.Node {
 	n.Labels[corev1.LabelArchStable] = cmp.Or(n.Labels[corev1.LabelArchStable], runtime.GOARCH)
 	if _, ok := n.Status.Allocatable[corev1.ResourcePods]; !ok && n.Status.Allocatable != nil {
 		n.Status.Allocatable[corev1.ResourcePods] = *resource.NewQuantity(110, resource.DecimalSI)
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.nodes)) { // it will run the program that the others run
+		if len(n.Status.DeclaredFeatures) == 0 {
+			n.Status.DeclaredFeatures = p.nodes[name].Status.DeclaredFeatures
+		}
 	}
 	applyTemplate(n, g)
 	return n
