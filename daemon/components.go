@@ -41,7 +41,8 @@ func (c *Config) checkParts() error {
 	if _, err := controllers.Select(c.Controllers); err != nil {
 		return fmt.Errorf("controllers: %w", err)
 	}
-	return nil
+	_, err := c.readSchedulerFile()
+	return err
 }
 
 // declinedRoles returns the roles that this peer never holds.

@@ -49,6 +49,7 @@ type Config struct {
 	CNIConfDir      string   // where containerd finds the pods' network; below DataDir if empty
 	CgroupParent    string   // all cgroups of this peer are made below it
 	Scheduler       bool     // whether this peer may schedule
+	SchedulerConfig string   // a KubeSchedulerConfiguration for a mesh that has none
 	Dashboard       bool     // whether this peer serves /ui/
 	Controllers     []string // which controllers run while this peer has their role, as kube-controller-manager reads it
 	ProvidersDir    string   // where the providers of node groups are; below DataDir if empty
@@ -124,6 +125,7 @@ func (c *Config) addMachineFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.StateDir, "state-dir", c.StateDir, "directory for sockets and other state that a reboot may clear")
 	fs.StringVar(&c.Kubeconfig, "kubeconfig-out", c.Kubeconfig, "where the administrator's kubeconfig is written")
 	fs.BoolVar(&c.Scheduler, "scheduler", c.Scheduler, "whether this peer may be the one that schedules")
+	fs.StringVar(&c.SchedulerConfig, "scheduler-config", c.SchedulerConfig, "KubeSchedulerConfiguration file; it becomes the ConfigMap kube-system/skein-scheduler, which all peers follow, unless the mesh has that already")
 	fs.StringSliceVar(&c.Controllers, "controllers", c.Controllers, `controllers to run: "*" all that are on by default, "name" this one, "-name" not this one`)
 	fs.StringVar(&c.ProvidersDir, "providers-dir", c.ProvidersDir, "directory of what makes and deletes the machines of node groups (default: providers in the data directory)")
 	fs.StringVar(&c.CgroupParent, "cgroup-parent", c.CgroupParent, "cgroup below which this peer makes its own")
@@ -214,7 +216,7 @@ func (c *Config) Complete() error {
 	if errs := validation.IsDNS1123Subdomain(c.Name); len(errs) > 0 {
 		return fmt.Errorf("name %q: %s", c.Name, errs[0])
 	}
-	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.ProvidersDir, &c.VolumesDir, &c.AccessLog, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig, &c.KubeletConfig, &c.KubeletConfigDir} {
+	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.ProvidersDir, &c.SchedulerConfig, &c.VolumesDir, &c.AccessLog, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig, &c.KubeletConfig, &c.KubeletConfigDir} {
 		if *dir == "" {
 			continue // filepath.Abs would make it the working directory
 		}
@@ -364,7 +366,7 @@ func setFlag(fs *pflag.FlagSet, key string, value any) error {
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "dashboard", "history-copies", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "service-node-port-range", "vip"}
+	return []string{"access-log", "dashboard", "history-copies", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "scheduler-config", "service-node-port-range", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

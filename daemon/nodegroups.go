@@ -32,7 +32,7 @@ func (p *peer) configureNodeGroups(ctx context.Context) (*nodegroup.Config, erro
 		if err != nil {
 			return nil, err
 		}
-		if rules, err = sched.New(sched.Config{Kit: kit, Volumes: true}); err != nil {
+		if rules, err = sched.New(sched.Config{Kit: kit, Volumes: true, ConfigMaps: kit.Informers.Core().V1().ConfigMaps().Informer()}); err != nil {
 			return nil, err
 		}
 	}

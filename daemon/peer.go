@@ -266,7 +266,7 @@ func (p *peer) makeAPI(context.Context) error {
 		Handlers:      append(promQL, p.listHandlers(join, tokens, st, log)...),
 		SealedKeys:    []string{backup.ScheduleKey},
 		QueryMetrics:  queryMetrics,
-		EnablePlugins: p.API.EnablePlugins, DisablePlugins: p.API.DisablePlugins,
+		EnablePlugins: p.API.EnablePlugins, DisablePlugins: p.API.DisablePlugins, CheckSchedulerConfig: checkSchedulerConfig,
 		AdmissionFile: p.API.AdmissionFile, EncryptionFile: p.API.EncryptionFile, Audit: p.API.Audit, AuditCopy: p.openAuditCopy(),
 		MaxReads: p.API.MaxReads, MaxWrites: p.API.MaxWrites, RequestTimeout: p.API.RequestTimeout,
 		ShutdownDelay: p.API.ShutdownDelay, GoawayChance: p.API.GoawayChance, HSTS: p.API.HSTS, Profiling: p.API.Profiling,
@@ -386,7 +386,7 @@ func (p *peer) makeScheduler(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.sched, err = sched.New(sched.Config{Kit: kit, MinRevision: p.assignedAt, Volumes: true})
+	p.sched, err = sched.New(sched.Config{Kit: kit, MinRevision: p.assignedAt, Volumes: true, ConfigMaps: kit.Informers.Core().V1().ConfigMaps().Informer()})
 	return err
 }
 

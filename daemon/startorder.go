@@ -40,6 +40,9 @@ func (p *peer) listParts() []Part {
 		parts = append(parts, Part{Name: "suspicions", Run: p.suspicions.Run, Restart: true})
 		parts = append(parts, Part{Name: ingress.PartName, Run: p.ingress.Run, Restart: true}) // after pods: clients from outside ask them
 	}
+	if p.SchedulerConfig != "" {
+		parts = append(parts, Part{Name: "scheduler-config", Run: p.whenAuthorized(p.publishSchedulerFile), Restart: true})
+	}
 	if p.sched != nil { // last: leading is given up first
 		parts = append(parts, Part{Name: "scheduler", Run: p.whenAuthorized(p.newRoleRunner(role.Scheduler, p.sched.Run).Run), Restart: true})
 	}

@@ -1,0 +1,61 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/setting"
+	schedconfig "skein.dev/skein/sched/config"
+)
+
+func checkSchedulerConfig(text string) error {
+	_, err := schedconfig.Parse(text)
+	return err
+}
+
+// readSchedulerFile returns the text of --scheduler-config if the scheduler can follow it, "" without
+// the flag.
+func (c *Config) readSchedulerFile() (string, error) {
+	if c.SchedulerConfig == "" {
+		return "", nil
+	}
+	raw, err := os.ReadFile(c.SchedulerConfig)
+	if err != nil {
+		return "", fmt.Errorf("scheduler-config: %w", err)
+	}
+	if err := checkSchedulerConfig(string(raw)); err != nil {
+		return "", hint.Add(fmt.Errorf("scheduler-config %s: %w", c.SchedulerConfig, err), "docs/scheduling.md lists the fields that are followed")
+	}
+	return string(raw), nil
+}
+
+// publishSchedulerFile makes this peer's file the mesh's configuration, unless that has one. No
+// scheduler reads a file: pods would be placed by the luck of who holds the role.
+func (p *peer) publishSchedulerFile(ctx context.Context) error {
+	text, err := p.readSchedulerFile()
+	if err != nil {
+		return err
+	}
+	p.retryUntilDone(ctx, "publish the scheduler's configuration", func(ctx context.Context) error {
+		all := p.client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
+		m, err := all.Get(ctx, setting.SchedulerConfigMap, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			m, err = all.Create(ctx, &corev1.ConfigMap{
+				ObjectMeta: metav1.ObjectMeta{Name: setting.SchedulerConfigMap}, Data: map[string]string{setting.SchedulerConfigKey: text},
+			}, metav1.CreateOptions{})
+		}
+		if err == nil && m.Data[setting.SchedulerConfigKey] != text {
+			p.log.WarnContext(ctx, "scheduler's file is not followed, the mesh has another configuration: edit that, or delete it and start again",
+				"file", p.SchedulerConfig, "configMap", m.Namespace+"/"+m.Name)
+		}
+		return err
+	})
+	<-ctx.Done()
+	return nil
+}
