@@ -69,16 +69,6 @@ func (s *session) forgetAssumed(ctx context.Context, qp *queuedPod, pod *corev1.
 	s.wakeLoop()
 }
 
-// parkUnschedulable reports why no node fits and puts the pod among the
-// unschedulable ones.
-func (s *session) parkUnschedulable(ctx context.Context, qp *queuedPod, pod *decide.PodInfo, d decide.Decision) {
-	rules := d.Rules()
-	if d.Blocked != "" {
-		rules = []string{decide.RuleVolumes, decide.RuleDevices}
-	}
-	s.parkPod(ctx, qp, pod, d.Message(), rules)
-}
-
 // parkPod reports why a pod waits, until an event may undo the refusal by one of the rules.
 func (s *session) parkPod(ctx context.Context, qp *queuedPod, pod *decide.PodInfo, message string, rules []string) {
 	s.scheduler.metrics.recordAttempt(qp, resultUnschedulable)

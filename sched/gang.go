@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"skein.dev/skein/sched/decide"
+	"skein.dev/skein/sched/devices"
 )
 
 // gangAttempt is one decision on the waiting pods of a group, all of which are in flight.
@@ -70,7 +71,8 @@ func (s *session) scheduleMember(ctx context.Context, qp *queuedPod, pod *decide
 // holdMember parks a pod whose group is not complete, and keeps no room for it. Its first attempt
 // is silent: most often the rest is made within the second.
 func (s *session) holdMember(ctx context.Context, qp *queuedPod, pod *decide.PodInfo, why string) {
-	s.releaseNominations(ctx, []*decide.PodInfo{pod})
+	s.checkDevices(ctx, pod) // for releaseRoom
+	s.releaseRoom(ctx, []*decide.PodInfo{pod})
 	if qp.attempts > 1 {
 		s.parkPod(ctx, qp, pod, why, []string{decide.RuleGang})
 		return
@@ -80,11 +82,15 @@ func (s *session) holdMember(ctx context.Context, qp *queuedPod, pod *decide.Pod
 	s.queue.requeueWithBackoff(qp, time.Now())
 }
 
-// releaseNominations gives the room that is kept for pods to whoever waits for it.
-func (s *session) releaseNominations(ctx context.Context, pods []*decide.PodInfo) {
+// releaseRoom gives the nodes and devices that are kept for pods to whoever waits for them.
+func (s *session) releaseRoom(ctx context.Context, pods []*decide.PodInfo) {
 	released := false
 	for _, p := range pods {
 		released = s.setNomination(ctx, p, "") || released
+		if request, ok := p.Devices.(*devices.Request); ok {
+			request.GiveUpClaims()
+			s.releaseUnusable(ctx, p)
+		}
 	}
 	if released {
 		s.requeueFor(podGone)
@@ -110,8 +116,15 @@ func (s *session) startAttemptLocked(g podGroup, pods []*queuedPod) *gangAttempt
 
 // scheduleGang binds enough pods of a gang, or makes room for them, or says why they wait.
 func (s *session) scheduleGang(ctx context.Context, a *gangAttempt) {
+	defer func() {
+		for _, p := range a.Pods {
+			p.Devices = nil // it has the whole inventory
+		}
+	}()
 	for _, p := range a.Pods {
-		a.claims[p.Object.UID], p.Blocked = s.scheduler.checkClaims(p)
+		if a.claims[p.Object.UID], p.Blocked = s.scheduler.checkClaims(p); p.Blocked == "" {
+			p.Blocked = s.checkDevices(ctx, p)
+		}
 		// Which nodes fit depends on the pods before it, so extenders are asked about all.
 		if err := s.askExtenders(ctx, p, a.snapshot.Nodes); err != nil {
 			for _, p := range a.Pods {
@@ -152,7 +165,7 @@ func (s *session) scheduleGang(ctx context.Context, a *gangAttempt) {
 		}
 		s.evictVictims(ctx, preemption.Placements[0].Pod.Object, preemption.Victims)
 	case !awaitsVictims:
-		s.releaseNominations(ctx, a.Pods)
+		s.releaseRoom(ctx, a.Pods)
 	}
 	s.parkGang(ctx, a, plan)
 }
@@ -168,7 +181,7 @@ func (a *gangAttempt) listUnplaced(placements []decide.Placement) []*decide.PodI
 
 // nominateGang keeps the room of the placements, and no other, for the gang.
 func (s *session) nominateGang(ctx context.Context, a *gangAttempt, placements []decide.Placement) {
-	s.releaseNominations(ctx, a.listUnplaced(placements))
+	s.releaseRoom(ctx, a.listUnplaced(placements))
 	for _, at := range placements {
 		s.setNomination(ctx, at.Pod, at.Node.Name)
 	}
@@ -181,9 +194,6 @@ func (s *session) parkGang(ctx context.Context, a *gangAttempt, plan decide.Gang
 		why = fmt.Sprintf("pod group %q needs nodes for %d pods together, and %d fit. For the next: %s", a.group.Name, a.Needed, plan.Fitting, why)
 	}
 	rules := slices.Concat(plan.Rules, []string{decide.RuleGang})
-	if slices.ContainsFunc(a.Pods, func(p *decide.PodInfo) bool { return p.Blocked != "" }) {
-		rules = append(rules, decide.RuleVolumes)
-	}
 	for _, p := range a.Pods {
 		s.parkPod(ctx, a.queued[p.Object.UID], p, why, rules)
 	}
@@ -207,7 +217,7 @@ func (s *session) startGang(ctx context.Context, a *gangAttempt, placements []de
 			s.runAsync(ctx, func() { s.bindClaims(ctx, a.queued[at.Pod.Object.UID], at.Pod, at.Node, pending) })
 		}
 	} else {
-		s.releaseNominations(ctx, unplaced)
+		s.releaseRoom(ctx, unplaced)
 		s.assumeGang(ctx, a, placements)
 	}
 	s.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -13,8 +14,10 @@ import (
 	schedulingv1beta1 "k8s.io/api/scheduling/v1beta1"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"skein.dev/skein/sched/decide"
+	"skein.dev/skein/sched/devices"
 )
 
 // The API binds one pod at a time, so a gang's bindings are a transaction of the scheduler's own
@@ -59,6 +62,10 @@ func (s *session) assumeGang(ctx context.Context, a *gangAttempt, placements []d
 	if !complete {
 		return
 	}
+	held := map[types.UID]*devices.Placement{}
+	for _, at := range placements {
+		held[at.Pod.Object.UID] = s.holdDevices(at.Pod, at.Node.Name)
+	}
 	s.runAsync(ctx, func() {
 		for _, written := range reports { // "unschedulable" must not arrive after the binding
 			select {
@@ -67,20 +74,37 @@ func (s *session) assumeGang(ctx context.Context, a *gangAttempt, placements []d
 				return
 			}
 		}
-		s.bindGang(ctx, a, placements)
+		s.bindGang(ctx, a, placements, held)
 	})
 }
 
-func (s *session) bindGang(ctx context.Context, a *gangAttempt, placements []decide.Placement) {
-	if err := s.announceBindings(ctx, a, placements); err != nil {
+// bindGang binds no pod before all have their devices.
+func (s *session) bindGang(ctx context.Context, a *gangAttempt, placements []decide.Placement, held map[types.UID]*devices.Placement) {
+	var attaching atomic.Bool
+	err := forEachPlacement(placements, func(at decide.Placement) error {
+		if held[at.Pod.Object.UID] == nil {
+			return nil
+		}
+		ready, err := s.writePlacement(ctx, held[at.Pod.Object.UID])
+		attaching.CompareAndSwap(false, !ready)
+		return err
+	})
+	if err == nil && !attaching.Load() {
+		err = s.announceBindings(ctx, a, placements)
+	}
+	if err != nil || attaching.Load() {
 		for _, at := range placements {
-			if ctx.Err() == nil {
-				s.forgetAssumed(ctx, a.queued[at.Pod.Object.UID], at.Pod.Object, at.Node.Name, err)
+			switch qp := a.queued[at.Pod.Object.UID]; {
+			case ctx.Err() != nil:
+			case err != nil:
+				s.forgetAssumed(ctx, qp, at.Pod.Object, at.Node.Name, err)
+			default:
+				s.awaitBindingConditions(ctx, qp, at.Pod.Object, at.Node.Name)
 			}
 		}
 		return
 	}
-	err := forEachPlacement(placements, func(at decide.Placement) error {
+	err = forEachPlacement(placements, func(at decide.Placement) error {
 		if !s.bindPod(ctx, a.queued[at.Pod.Object.UID], at.Pod.Object, at.Node.Name) {
 			return errNotBound
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	schedulingv1beta1 "k8s.io/api/scheduling/v1beta1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -41,6 +42,14 @@ func (w *world) runGroupCommand(verb, name string, options map[string]string) (k
 			time.Sleep(time.Millisecond)
 		}
 		return true, err
+	case "gpu": // gpu a node=n1: a device comes
+		return true, tracker.Add(&resourcev1.ResourceSlice{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: resourcev1.ResourceSliceSpec{
+			Driver: "d", NodeName: new(options["node"]), Pool: resourcev1.ResourcePool{Name: name, ResourceSliceCount: 1}, Devices: []resourcev1.Device{{Name: name}},
+		}})
+	case "gpuclaim": // gpuclaim one: a claim for one device
+		all := oneDevice(name)
+		_ = tracker.Add(all[1]) // their class, unless it is there
+		return true, tracker.Add(all[len(all)-1])
 	case "refuse", "allow": // every binding of this pod
 		w.unbindable[name] = verb == "refuse"
 	case "stop": // nobody holds the role
@@ -125,4 +134,11 @@ func describeGroup(g *schedulingv1beta1.PodGroup) string {
 		parts = append(parts, fmt.Sprintf("%s=%s", c.Type, c.Status))
 	}
 	return "group " + g.Name + ": " + cmp.Or(strings.Join(parts, ", "), "no conditions")
+}
+
+func describeClaim(c *resourcev1.ResourceClaim) string {
+	if a := c.Status.Allocation; a != nil {
+		return "claim " + c.Name + " has the device " + a.Devices.Results[0].Device
+	}
+	return "claim " + c.Name + " has no device"
 }

@@ -124,6 +124,7 @@ func (s *session) schedulePods(ctx context.Context) {
 // preparePodLocked readies a pod that was taken off the queue for a decision.
 func (s *session) preparePodLocked(pod *decide.PodInfo) {
 	s.cluster.RemovePod(pod.Object.UID) // reserveNode may have counted it
+	pod.Blocked = ""                    // by an earlier attempt of its gang
 	pod.ServiceGroups, pod.Profile = s.serviceGroups(pod.Object), s.config.Load().Profiles[pod.Object.Spec.SchedulerName]
 }
 
@@ -148,7 +149,7 @@ func (s *session) schedulePod(ctx context.Context, qp *queuedPod, pod *decide.Po
 		return
 	}
 	if d.Node == "" {
-		s.parkUnschedulable(ctx, qp, pod, s.preemptFor(ctx, pod, snap, d))
+		s.parkPod(ctx, qp, pod, s.preemptFor(ctx, pod, snap, d).Message(), d.Rules())
 		s.releaseUnusable(ctx, pod)
 		return
 	}

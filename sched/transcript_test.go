@@ -17,6 +17,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	schedulingv1beta1 "k8s.io/api/scheduling/v1beta1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -337,6 +338,10 @@ func describeWrite(a clienttesting.Action) string {
 			return "bind " + o.Name + " to " + o.Target.Name
 		case *schedulingv1beta1.PodGroup:
 			return describeGroup(o)
+		case *resourcev1.ResourceClaim:
+			if a.GetSubresource() == "status" {
+				return describeClaim(o)
+			}
 		case *corev1.PersistentVolume:
 			return "volume " + o.Name + " is for " + o.Spec.ClaimRef.Name
 		}

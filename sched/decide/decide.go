@@ -182,6 +182,9 @@ func (all activeFilters) filterNode(n *Node) (Refusal, bool) {
 // Rules returns the names of the rules that refused a node, each once. An event
 // that none of them depends on cannot help the pod.
 func (d Decision) Rules() []string {
+	if d.Blocked != "" { // by one of the pod's claims
+		return []string{RuleVolumes, RuleDevices}
+	}
 	var out []string
 	for _, r := range d.Refusals {
 		found := false

@@ -33,7 +33,7 @@ type GangPlan struct {
 
 // Placement is a node for one pod of a gang.
 type Placement struct {
-	// Pod is a copy of the gang's pod, without the volumes that pods before it have taken.
+	// Pod is a copy of the gang's pod, without the volumes and devices that pods before it have taken.
 	Pod  *PodInfo
 	Node *Node
 }
@@ -159,7 +159,7 @@ func (t *trial) placeFitting(seed uint64) {
 	for before := -1; len(t.left) > 0 && len(t.placed) > before; {
 		before, t.refusals = len(t.placed), nil
 		for _, p := range slices.Clone(t.left) {
-			if d := Pod(t.snapshot, p, seed+uint64(len(t.placed))); d.Node != "" {
+			if d := t.decidePod(p, seed); d.Node != "" {
 				t.placePod(p, d.Node)
 			} else {
 				t.refusals = append(t.refusals, d)
@@ -174,7 +174,7 @@ func (t *trial) preemptUntil(needed int, seed uint64, budgets []Budget) {
 		if len(t.placed) >= needed {
 			return
 		}
-		d := Pod(t.snapshot, p, seed) // the victims of an earlier one may have left room
+		d := t.decidePod(p, seed) // the victims of an earlier one may have left room
 		if d.Node == "" && d.Blocked == "" && !p.profile().NoGangPreemption {
 			found := Preempt(t.snapshot, p, d, budgets)
 			t.removeVictims(found.Victims, budgets)
@@ -184,6 +184,14 @@ func (t *trial) preemptUntil(needed int, seed uint64, budgets []Budget) {
 			t.placePod(p, d.Node)
 		}
 	}
+}
+
+// decidePod chooses a node for p beside the pods that are placed, and their devices.
+func (t *trial) decidePod(p *PodInfo, seed uint64) Decision {
+	if p.Devices != nil && len(t.placed) > 0 {
+		p.Devices = p.Devices.Beside(t.placed)
+	}
+	return Pod(t.snapshot, p, seed+uint64(len(t.placed)))
 }
 
 func (t *trial) placePod(p *PodInfo, node string) {

@@ -15,6 +15,8 @@ type Devices interface {
 	// Failure returns the first error of a search, "" if there was none. It holds for all nodes:
 	// a selector that fails on one device is wrong, also where it happens to work.
 	Failure() string
+	// Beside returns the same claims in a cluster in which other pods have got their devices too.
+	Beside(placed []Placement) Devices
 }
 
 // deviceFilter refuses nodes on which the pod's claims cannot be met.

@@ -49,6 +49,7 @@ type Request struct {
 	pod       *corev1.Pod
 	claims    []Claim // without an allocation where one is to be found
 	search    searchFunc
+	renew     func(*Inventory) *Request // makes the pod's request for another inventory
 	// classes has the class for each extended resource of the pod that has one.
 	classes map[corev1.ResourceName]string
 	// extended is set if an earlier attempt has allocated the claim for extended resources.
@@ -68,6 +69,7 @@ type answer struct {
 // Searches end with ctx.
 func NewRequest(ctx context.Context, inventory *Inventory, pod *corev1.Pod) *Request {
 	r := &Request{inventory: inventory, pod: pod, search: inventory.newSearch(ctx), answers: map[string]answer{}}
+	r.renew = func(other *Inventory) *Request { return NewRequest(ctx, other, pod) }
 	err := r.addListedClaims()
 	if err == nil {
 		err = r.addExtendedResources()
