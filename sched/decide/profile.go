@@ -61,6 +61,7 @@ func (f *Profile) ignoresResource(name corev1.ResourceName) bool {
 	return extended && (slices.Contains(f.IgnoredResources, string(name)) || slices.Contains(f.IgnoredResourceGroups, group))
 }
 
+// countCandidates returns on how many of the cluster's nodes preemption is tried.
 func (f *Profile) countCandidates(nodes int) int {
 	limit := CandidateLimit{Nodes: 100, Percentage: 10}
 	if f.Candidates != nil {
@@ -78,7 +79,9 @@ func (f *Profile) sampleNodes(feasible []*Node, all int, seed uint64) []*Node {
 	if f.PercentageToScore == 0 || want >= len(feasible) {
 		return feasible
 	}
-	return rotateBySeed(feasible, seed)[:want]
+	sample := rotateBySeed(feasible, seed)[:want]
+	slices.SortFunc(sample, func(a, b *Node) int { return strings.Compare(a.Name, b.Name) })
+	return sample
 }
 
 // rotateBySeed returns a copy of a list that is not empty, beginning at an element that seed chooses.

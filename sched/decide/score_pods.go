@@ -18,18 +18,21 @@ func scoreGroupSpread(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool 
 		return false
 	}
 	perZone := map[string]int{}
-	most, any := 0, false
+	most, any, next := 0, false, 0
 	for _, n := range s.nodes {
 		c := n.countGroupPods(groups)
 		any = any || c > 0
 		perZone[n.Zone] += c
+		if next < len(nodes) && nodes[next] == n {
+			out[next] = int64(c)
+			next++
+		}
 	}
 	if !any {
 		return false
 	}
 	mostZone := 0
 	for i, n := range nodes {
-		out[i] = int64(n.countGroupPods(groups))
 		most, mostZone = max(most, int(out[i])), max(mostZone, perZone[n.Zone])
 	}
 	top := int64(maxScore)
