@@ -29,6 +29,12 @@ describe(`dashboard with ${total} pods`, () => {
   const readPageCPU = async () =>
     1000 * (await devtools.send('Performance.getMetrics')).metrics.find((m) => m.name === 'TaskDuration').value;
 
+  /** Goes to a page that asks for no pods. */
+  async function leavePods() {
+    await page.goto('#/kinds');
+    await page.getByText('All that this cluster serves').waitFor();
+  }
+
   /** Does a task, prints its cost, and returns how many rows of pods it has asked for. */
   async function measureTask(t, name, task) {
     let rows = 0;
@@ -60,7 +66,7 @@ describe(`dashboard with ${total} pods`, () => {
     devtools = await page.context().newCDPSession(page);
     await devtools.send('Performance.enable', { timeDomain: 'threadTicks' });
     await signIn(page, token);
-    await page.goto('#/kinds');
+    await leavePods();
   });
   afterEach(() => assert.deepEqual(faults.splice(0), []));
   after(async () => {
@@ -96,8 +102,7 @@ describe(`dashboard with ${total} pods`, () => {
   });
 
   it('searches all names, and reads them once for several words', async (t) => {
-    await page.goto('#/kinds');
-    await page.getByText('All that this cluster serves').waitFor();
+    await leavePods();
     await page.keyboard.press('/');
     const search = async (i) => {
       await page.getByRole('combobox', { name: 'Search' }).fill(namePod(i));
