@@ -42,7 +42,9 @@ func (s *Storage) GetList(ctx context.Context, key string, opts storage.ListOpti
 		return err
 	}
 	p := listPage{s: s, opts: opts, coder: s.coder.Load(), addLive: s.newLiveFieldOverlay()}
-	if err := p.addItems(ctx, iterateKeys(view, prefix, from, opts.Recursive)); err != nil {
+	err = p.addItems(ctx, iterateKeys(view, prefix, from, opts.Recursive))
+	setItems(items, p.items) // after an error, too: the caller gets what could be read
+	if err != nil {
 		return err
 	}
 	token, remaining := "", (*int64)(nil)
@@ -53,16 +55,20 @@ func (s *Storage) GetList(ctx context.Context, key string, opts storage.ListOpti
 			return err
 		}
 	}
-	// At once: a pod has over a kilobyte, and the garbage of growing the slice was half of a list's cost.
-	items.Set(reflect.MakeSlice(items.Type(), len(p.items), len(p.items)))
-	for i, obj := range p.items {
-		items.Index(i).Set(reflect.ValueOf(obj).Elem())
-	}
 	if err := s.versioner.UpdateList(list, uint64(view.Revision()), token, remaining); err != nil {
 		return err
 	}
 	opts.Predicate.SetShardInfoOnList(list)
 	return nil
+}
+
+// setItems makes a list's slice at once: a pod has over a kilobyte, and the garbage of growing
+// the slice was half of a list's cost.
+func setItems(items reflect.Value, objects []runtime.Object) {
+	items.Set(reflect.MakeSlice(items.Type(), len(objects), len(objects)))
+	for i, obj := range objects {
+		items.Index(i).Set(reflect.ValueOf(obj).Elem())
+	}
 }
 
 // listView returns the state that a list reads and the key at which it starts:
