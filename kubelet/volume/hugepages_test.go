@@ -27,5 +27,8 @@ func TestAnEmptyDirOfHugePagesHoldsWhatThePodRequests(t *testing.T) {
 				t.Errorf("%s: got %+v, %v; want three huge pages", medium, fs, err)
 			}
 		}
+		if err := s.Remove(t.Context(), p.UID); err != nil {
+			t.Error(err)
+		}
 	}
 }
