@@ -108,22 +108,3 @@ func (s *session) createBinding(ctx context.Context, pod *corev1.Pod, node strin
 		Target:     corev1.ObjectReference{Kind: "Node", Name: node},
 	}, metav1.CreateOptions{})
 }
-
-// runWithProgress waits for work that is bounded but may take seconds, and keeps the role meanwhile.
-func (s *session) runWithProgress(work func()) {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		work()
-	}()
-	tick := time.NewTicker(Heartbeat)
-	defer tick.Stop()
-	for {
-		select {
-		case <-done:
-			return
-		case <-tick.C:
-			s.progress()
-		}
-	}
-}

@@ -246,6 +246,25 @@ func catchPanic(rules func() error) (err error) {
 	return rules()
 }
 
+// runWithProgress waits for work that is bounded but may take seconds, and keeps the role meanwhile.
+func (s *session) runWithProgress(work func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		work()
+	}()
+	tick := time.NewTicker(Heartbeat)
+	defer tick.Stop()
+	for {
+		select {
+		case <-done:
+			return
+		case <-tick.C:
+			s.progress()
+		}
+	}
+}
+
 // handlePanic retries a pod whose decision panicked, at most maxPanics times.
 func (s *session) handlePanic(ctx context.Context, qp *queuedPod, pod *decide.PodInfo, err error) {
 	qp.panics++

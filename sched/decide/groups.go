@@ -45,9 +45,9 @@ func groupOf(p *corev1.Pod) string {
 
 // groupIndex counts the bound pods of each group, by namespace and name of the
 // group.
-type groupIndex map[string]map[string]*podGroup
+type groupIndex map[string]map[string]*replicaGroup
 
-type podGroup struct {
+type replicaGroup struct {
 	labels labels.Set
 	pods   int
 }
@@ -57,9 +57,9 @@ func (x groupIndex) countPod(p *PodInfo, sign int) {
 	g := x[ns][p.Group]
 	if g == nil {
 		if x[ns] == nil {
-			x[ns] = map[string]*podGroup{}
+			x[ns] = map[string]*replicaGroup{}
 		}
-		g = &podGroup{labels: groupLabels(p.Object)}
+		g = &replicaGroup{labels: groupLabels(p.Object)}
 		x[ns][p.Group] = g
 	}
 	if g.pods += sign; g.pods > 0 {
