@@ -35,6 +35,8 @@ const (
 	byTemplate = "resourceclaimtemplate"
 )
 
+var errNoTemplate = errors.New("not found")
+
 // controller has what both halves read.
 type controller struct {
 	kit       component.Kit
@@ -128,6 +130,9 @@ func (c *controller) reconcilePod(ctx context.Context, key run.Key) (time.Durati
 		}
 		if err != nil {
 			c.kit.Recorder.Eventf(pod, nil, corev1.EventTypeWarning, "FailedResourceClaimCreation", "Create", "PodResourceClaim %s: %v", entry.Name, err)
+			if errors.Is(err, errNoTemplate) { // its creation brings the pod back
+				return 0, nil
+			}
 			return 0, fmt.Errorf("make claim for %s: %w", entry.Name, err)
 		}
 		if name != "" {
@@ -161,7 +166,7 @@ func (c *controller) ensureClaim(ctx context.Context, pod *corev1.Pod, entry cor
 	}
 	template, err := c.templates.ResourceClaimTemplates(pod.Namespace).Get(*entry.ResourceClaimTemplateName)
 	if err != nil {
-		return "", fmt.Errorf("resource claim template %q: %w", *entry.ResourceClaimTemplateName, err)
+		return "", fmt.Errorf("resource claim template %q: %w", *entry.ResourceClaimTemplateName, errNoTemplate)
 	}
 	claim := dra.NewClaim(pod, name)
 	claim.Labels, claim.Spec = template.Spec.Labels, template.Spec.Spec
