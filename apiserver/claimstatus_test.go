@@ -1,6 +1,7 @@
 package apiserver_test
 
 import (
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -59,6 +60,9 @@ func TestEachPartOfAClaimsStatusHasARightOfItsOwn(t *testing.T) {
 		t.Fatal(err)
 	}
 	given.Status.Devices = []resourcev1.AllocatedDeviceStatus{{Driver: "d.example.com", Pool: "p", Device: "one"}}
+	if err := try(f.User(t, "nobody"), given, dry); err == nil || !strings.Contains(err.Error(), `is forbidden: User "nobody" cannot arbitrary-node:update`) {
+		t.Errorf("the refusal does not say who lacks which right: %v", err)
+	}
 	at := func(node string) *rest.Config {
 		cfg := f.AdminConfig(t)
 		cfg.Impersonate = rest.ImpersonationConfig{UserName: account, Extra: map[string][]string{"authentication.kubernetes.io/node-name": {node}}}

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/authentication/serviceaccount"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
+	"k8s.io/apiserver/pkg/endpoints/handlers/responsewriters"
 	genericapirequest "k8s.io/apiserver/pkg/endpoints/request"
 )
 
@@ -34,28 +35,37 @@ func (c Config) authorizeClaimStatus(ctx context.Context, a admission.Attributes
 	if info, ok := genericapirequest.RequestInfoFrom(ctx); ok {
 		verb = info.Verb
 	}
-	may := func(subresource, verb, namespace, name string) bool {
-		d, _, _ := c.Authorizer.Authorize(ctx, authorizer.AttributesRecord{
-			User: a.GetUserInfo(), Verb: verb, Namespace: namespace, Name: name, ResourceRequest: true,
-			APIGroup: a.GetResource().Group, APIVersion: a.GetResource().Version, Resource: "resourceclaims", Subresource: subresource,
-		})
-		return d == authorizer.DecisionAllow
+	// check returns nil if one of the verbs is allowed, else the refusal of the last.
+	check := func(subresource, namespace, name string, verbs ...string) (refusal error) {
+		for _, verb := range verbs {
+			asked := authorizer.AttributesRecord{
+				User: a.GetUserInfo(), Verb: verb, Namespace: namespace, Name: name, ResourceRequest: true,
+				APIGroup: a.GetResource().Group, APIVersion: a.GetResource().Version, Resource: "resourceclaims", Subresource: subresource,
+			}
+			d, reason, _ := c.Authorizer.Authorize(ctx, asked)
+			if d == authorizer.DecisionAllow {
+				return nil
+			}
+			refusal = responsewriters.ForbiddenStatusError(asked, reason)
+		}
+		return refusal
 	}
 	var errs field.ErrorList
 	was, is := &old.Status, &claim.Status
-	if (!equality.Semantic.DeepEqual(was.Allocation, is.Allocation) || !equality.Semantic.DeepEqual(was.ReservedFor, is.ReservedFor)) &&
-		!may(resourcev1.SubresourceBinding, verb, "", "") {
-		errs = append(errs, field.Forbidden(field.NewPath("status", "allocation"),
-			fmt.Sprintf(`changing status.allocation or status.reservedFor requires resource="resourceclaims/binding", verb=%q permission`, verb)))
+	if !equality.Semantic.DeepEqual(was.Allocation, is.Allocation) || !equality.Semantic.DeepEqual(was.ReservedFor, is.ReservedFor) {
+		if err := check(resourcev1.SubresourceBinding, "", "", verb); err != nil {
+			errs = append(errs, field.Forbidden(field.NewPath("status", "allocation"),
+				fmt.Sprintf(`changing status.allocation or status.reservedFor requires resource="resourceclaims/binding", verb=%q permission: %v`, verb, err)))
+		}
 	}
 	verbs := []string{resourcev1.VerbPrefixArbitraryNode + verb}
 	if node := allocatedNode(is.Allocation); node != "" && nodeOfRequestingPod(a) == node {
-		verbs = append(verbs, resourcev1.VerbPrefixAssociatedNode+verb)
+		verbs = slices.Insert(verbs, 0, resourcev1.VerbPrefixAssociatedNode+verb)
 	}
 	for _, driver := range changedDrivers(was, is) {
-		if !slices.ContainsFunc(verbs, func(v string) bool { return may(resourcev1.SubresourceDriver, v, a.GetNamespace(), driver) }) {
+		if err := check(resourcev1.SubresourceDriver, a.GetNamespace(), driver, verbs...); err != nil {
 			errs = append(errs, field.Forbidden(field.NewPath("status", "devices"),
-				fmt.Sprintf(`changing status.devices of driver %q requires resource="resourceclaims/driver", verb=%q permission`, driver, verbs)))
+				fmt.Sprintf(`changing status.devices requires resource="resourceclaims/driver", verb="%s" permission: %v`, verbs, err)))
 		}
 	}
 	if len(errs) > 0 {
