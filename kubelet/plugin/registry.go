@@ -176,7 +176,7 @@ func (r Registry) keepRegistered(ctx context.Context, socket string) {
 // registerPlugin passes the plugin behind a socket to the handler of its type, and reports
 // the result to it.
 func (r Registry) registerPlugin(ctx context.Context, socket string) (Session, error) {
-	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
+	call, cancel := context.WithTimeout(ctx, registerTimeout)
 	defer cancel()
 	conn, err := Dial(socket)
 	if err != nil {
@@ -184,18 +184,20 @@ func (r Registry) registerPlugin(ctx context.Context, socket string) (Session, e
 	}
 	defer func() { _ = conn.Close() }() // one question and its answer
 	client := registration.NewRegistrationClient(conn)
-	info, err := client.GetInfo(ctx, &registration.InfoRequest{})
+	info, err := client.GetInfo(call, &registration.InfoRequest{})
 	if err != nil {
 		return nil, fmt.Errorf("ask plugin who it is: %w", err)
 	}
-	session, err := r.callHandler(ctx, info, socket)
+	session, err := r.callHandler(call, info, socket)
 	result := &registration.RegistrationStatus{PluginRegistered: err == nil}
 	if err != nil {
 		result.Error = err.Error()
 	} else {
 		r.Log.InfoContext(ctx, "plugin registered", "type", info.Type, "name", info.Name)
 	}
-	if _, tellErr := client.NotifyRegistrationStatus(ctx, result); tellErr != nil {
+	tell, cancelTell := context.WithTimeout(ctx, registerTimeout) // however little time is left: a plugin may wait for it
+	defer cancelTell()
+	if _, tellErr := client.NotifyRegistrationStatus(tell, result); tellErr != nil {
 		r.Log.DebugContext(ctx, "plugin not told how its registration ended", "name", info.Name, "err", tellErr)
 	}
 	return session, err
