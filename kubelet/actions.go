@@ -101,8 +101,8 @@ func (w *podWorker) createSandbox(ctx context.Context, pod *corev1.Pod, attempt 
 		}
 	}
 	n, err := w.k.specNodeFor(pod)
-	if err == nil && n.FirstID != 0 {
-		err = w.k.runtime.HasUserNamespaces(ctx, handler)
+	if err == nil {
+		err = w.k.runtime.CheckFeatures(ctx, pod, handler)
 	}
 	if err != nil {
 		w.recordFailure(ctx, "FailedCreatePodSandBox", "Starting", err, "")

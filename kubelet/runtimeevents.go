@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
@@ -14,6 +16,9 @@ import (
 
 // relistWithoutEvents is the relist period while the runtime sends no events.
 const relistWithoutEvents = time.Second
+
+// askForEventsAgain is the wait before a runtime without events is asked again: it may be upgraded.
+const askForEventsAgain = 5 * time.Minute
 
 // watchRuntime tells pod workers that something has happened to their
 // containers. It does what upstream's pod lifecycle event generator (PLEG)
@@ -100,6 +105,9 @@ func (k *Kubelet) streamRuntimeEvents(ctx context.Context, events chan<- types.U
 			tell(false)
 		}
 		t := time.NewTimer(relistWithoutEvents)
+		if status.Code(err) == codes.Unimplemented {
+			t.Reset(askForEventsAgain)
+		}
 		select {
 		case <-t.C:
 		case <-ctx.Done():

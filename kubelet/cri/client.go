@@ -91,26 +91,6 @@ func IsNotFound(err error) bool { return status.Code(err) == codes.NotFound }
 // ErrorMessage returns the text of an error without gRPC's prefix.
 func ErrorMessage(err error) string { return status.Convert(err).Message() }
 
-// HasUserNamespaces returns why a handler of the runtime cannot give a pod a
-// user namespace, nil if it can. handler "" is the default.
-func (c *Client) HasUserNamespaces(ctx context.Context, handler string) error {
-	const refusal = "can't set `spec.hostUsers: false`, "
-	r, err := c.Status(ctx, &runtimeapi.StatusRequest{})
-	if err != nil {
-		return fmt.Errorf("read the runtime's features: %w", err)
-	}
-	for _, h := range r.RuntimeHandlers {
-		switch {
-		case h.Name != handler:
-		case h.Features.GetUserNamespaces():
-			return nil
-		case handler != "":
-			return fmt.Errorf(refusal+"RuntimeClass handler %q does not support user namespaces", handler)
-		}
-	}
-	return errors.New(refusal + "runtime does not support user namespaces")
-}
-
 // Health is the state of the runtime. Runtime and Network are nil if they can
 // run pods.
 type Health struct {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
@@ -180,7 +181,7 @@ func TestTheHealthOfARuntime(t *testing.T) {
 	if h, err := m.client.Health(t.Context()); err != nil || h.Runtime != nil || h.Network == nil || !strings.Contains(h.Network.Error(), "no CNI configuration") {
 		t.Errorf("a broken network: %+v, %v", h, err)
 	}
-	if err := m.client.HasUserNamespaces(t.Context(), ""); err == nil || !strings.Contains(err.Error(), "runtime does not support user namespaces") {
+	if err := m.client.CheckFeatures(t.Context(), &corev1.Pod{Spec: corev1.PodSpec{HostUsers: new(false)}}, ""); err == nil || !strings.Contains(err.Error(), "runtime does not support user namespaces") {
 		t.Errorf("user namespaces: %v", err)
 	}
 	m.runtime.Close()
