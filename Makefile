@@ -11,7 +11,7 @@ LDFLAGS  = -s -w -X main.version=$(VERSION) $(KUBE_VERSION)
 AS_BUILT = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build witness images up down test test-vm sim chaos nightly bench lint generate clean
+.PHONY: help deps build witness images engines up down test test-vm sim chaos nightly bench lint generate clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -39,6 +39,9 @@ witness: ## build bin/skein-arm64, or that of another ARCH, which is good for `s
 images: deps ## build the example images into build/images
 	$(AS_BUILT) $(GO) run ./examples/images build/images
 
+engines: ## unpack Debian's containerd into build/engines, for the test of --runtime-endpoint
+	@./provision/deps.sh engines build/engines
+
 up: build images ## a mesh of three peers on this machine, ready to use
 	@bin/skein lab up --peers 3 --images build/images
 
@@ -50,7 +53,7 @@ ALONE = ./engine ./kubelet/real ./lab ./tests/e2e
 # Lint vets; go test would do so again, with all that we depend on: minutes.
 GOTEST = $(GO) test -vet=off
 
-test: build images ## all tests, with the race detector; those that run containers or a mesh last, one at a time
+test: build images engines ## all tests, with the race detector; those that run containers or a mesh last, one at a time
 	$(GOTEST) -race -timeout 40m $$($(GO) list ./... | grep -vE '/(engine|kubelet/real|lab|tests/e2e)$$')
 	$(AS_BUILT) $(GOTEST) ./gossip # all its seeds; few of them run under the race detector
 	$(AS_BUILT) $(GOTEST) ./tests/sim -run TestHistories # likewise

@@ -32,7 +32,7 @@ func EndContainers(ctx context.Context, c Config) error {
 		return errors.New("cgroup parent is the root: the peer's containers cannot be told from other processes")
 	}
 	// On a disk that fails the steps for volumes may, too. All is unmounted then all the same.
-	errs := localdisk.ThawAll(c.volumesPath())
+	errs := errors.Join(localdisk.ThawAll(c.volumesPath()), stopExternalPods(ctx, c))
 	if err := endCgroups(ctx, c.CgroupParent); err != nil {
 		return errors.Join(errs, err)
 	}
@@ -170,8 +170,9 @@ func Clean(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
+	err = e.Clean(ctx, c.ownPodLabels()) // while it has the network's configuration
 	if !datapath.NoNftables {
-		err = errors.Join(nft.NewFilter("").Clean(ctx), nft.WriteRelays("", nil))
+		err = errors.Join(err, nft.NewFilter("").Clean(ctx), nft.WriteRelays("", nil))
 	}
 	return errors.Join(err, n.Clean(ctx), cleanOtherProxyModes(ctx, datapath), network.RemoveCNIConfig(e.CNIConfDir()))
 }

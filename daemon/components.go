@@ -38,6 +38,9 @@ func (c *Config) checkParts() error {
 	if c.APIOnly() && c.RuntimeEndpoint != "" {
 		return fmt.Errorf("engine none: runtime-endpoint %s names an engine", c.RuntimeEndpoint)
 	}
+	if c.DropInDir != "" && c.RuntimeEndpoint != "" {
+		return errors.New("runtime-config-dir is for the embedded containerd: an engine at runtime-endpoint has its own configuration")
+	}
 	if _, err := controllers.Select(c.Controllers); err != nil {
 		return fmt.Errorf("controllers: %w", err)
 	}

@@ -46,6 +46,7 @@ type Config struct {
 	Zone, Region    string
 	Engine          Engine   // what runs pods here
 	RuntimeEndpoint string   // an external CRI socket; the embedded containerd if empty
+	DropInDir       string   // files with further runtime handlers of the embedded containerd; below DataDir if empty
 	CNIConfDir      string   // where containerd finds the pods' network; below DataDir if empty
 	CgroupParent    string   // all cgroups of this peer are made below it
 	Scheduler       bool     // whether this peer may schedule
@@ -154,6 +155,7 @@ func (c *Config) addClusterFlags(fs *pflag.FlagSet) {
 func (c *Config) addPodFlags(fs *pflag.FlagSet) {
 	fs.StringVar((*string)(&c.Engine), "engine", string(c.Engine), "what runs pods on this peer: containerd, or none for an API server without a Node")
 	fs.StringVar(&c.RuntimeEndpoint, "runtime-endpoint", c.RuntimeEndpoint, "CRI socket of an engine of your own (default: the embedded containerd)")
+	fs.StringVar(&c.DropInDir, "runtime-config-dir", c.DropInDir, "directory of containerd's drop-in files with handlers for RuntimeClasses, such as gVisor, Kata or nvidia (default: containerd.d in the data directory)")
 	fs.StringVar(&c.CNIConfDir, "cni-conf-dir", c.CNIConfDir, "directory of network configurations; another network's there connects the pods in place of Skein's (default: cni/net.d in the data directory, /etc/cni/net.d with --runtime-endpoint)")
 	fs.StringVar((*string)(&c.ProxyMode), "proxy-mode", string(c.ProxyMode), "what leads connections to Services to their pods: nftables, ipvs, or userspace (the daemon itself, without NetworkPolicies); auto is nftables where the kernel has it, else userspace")
 	fs.StringVar(&c.KubeletConfig, "kubelet-config", c.KubeletConfig, "KubeletConfiguration file; flags outrank it, and what is not honoured is named at the start")
@@ -216,7 +218,7 @@ func (c *Config) Complete() error {
 	if errs := validation.IsDNS1123Subdomain(c.Name); len(errs) > 0 {
 		return fmt.Errorf("name %q: %s", c.Name, errs[0])
 	}
-	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.ProvidersDir, &c.SchedulerConfig, &c.VolumesDir, &c.AccessLog, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig, &c.KubeletConfig, &c.KubeletConfigDir} {
+	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.DropInDir, &c.ProvidersDir, &c.SchedulerConfig, &c.VolumesDir, &c.AccessLog, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig, &c.KubeletConfig, &c.KubeletConfigDir} {
 		if *dir == "" {
 			continue // filepath.Abs would make it the working directory
 		}
@@ -366,7 +368,7 @@ func setFlag(fs *pflag.FlagSet, key string, value any) error {
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "dashboard", "history-copies", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "scheduler-config", "service-node-port-range", "vip"}
+	return []string{"access-log", "dashboard", "history-copies", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "runtime-config-dir", "scheduler-config", "service-node-port-range", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

@@ -253,6 +253,9 @@ func (n *node) nodeParts() []Part {
 		{Name: "names", Run: n.keepNames, Restart: true},       // for the standby, which answers while the daemon is away
 		{Name: "dns", Run: n.runDNS, Restart: true},            // pods ask it at once, too
 	}
+	if n.engine.Embedded() {
+		parts = append(parts, Part{Name: "handlers", Run: n.followDropIns, Restart: true}) // of RuntimeClasses
+	}
 	if n.volumes != nil {
 		parts = append(parts,
 			Part{Name: "volumes", Run: n.runVolumes, Restart: true},         // before pods: the kubelet registers the driver

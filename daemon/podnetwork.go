@@ -25,7 +25,7 @@ func (n *node) makeNetwork() (err error) {
 	c := network.Config{
 		Peer: n.record.Name, Peers: n.feed, Addresses: n.Addresses, ClusterCIDRs: n.ClusterCIDRs, Local: n.record.Settings.dnsAddresses(),
 		Overlay: network.Overlay(n.Overlay), ReportMTU: func(mtu int) { n.uplink.change(func(u *presence.Uplink) { u.MTU = int32(mtu) }) },
-		CNI:             &network.CNIConfig{Dir: n.engine.CNIConfDir(), Ranges: n.record.PodCIDRs, DataDir: filepath.Join(n.DataDir, networkDir)},
+		CNI:             &network.CNIConfig{Dir: n.engine.CNIConfDir(), Version: n.engine.CNIVersion(), Ranges: n.record.PodCIDRs, DataDir: filepath.Join(n.DataDir, networkDir)},
 		ReplicaVerified: n.replicaVerified, Log: n.log.With("component", "network"), Datapath: n.datapath, ServiceCIDRs: n.ServiceCIDRs,
 	}
 	if c.Overlay == network.OverlayWireGuard {

@@ -117,7 +117,7 @@ func adviseMachine(c Config, m machineFacts) []string {
 			c.DataDir, 100-m.disk.Available*100/m.disk.Capacity, (most-m.disk.Available)>>20+1))
 	}
 	if m.engine != nil {
-		out = append(out, fmt.Sprintf("%v: this node is not Ready until one does", m.engine))
+		out = append(out, fmt.Sprintf("%v; so this node is not Ready", m.engine))
 	}
 	if limits := m.datapath.Limits(); limits != "" {
 		out = append(out, limits)

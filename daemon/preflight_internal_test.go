@@ -95,7 +95,7 @@ func TestAFullDiskIsAnnouncedByTheThresholdsOfTheNode(t *testing.T) {
 		t.Errorf("volumes leave %d MiB alone", got>>20)
 	}
 	m.engine = errors.New("dial unix /run/crio.sock: no such file")
-	if got := adviseMachine(c, m); !slices.Equal(got, []string{"dial unix /run/crio.sock: no such file: this node is not Ready until one does"}) {
+	if got := adviseMachine(c, m); !slices.Equal(got, []string{"dial unix /run/crio.sock: no such file; so this node is not Ready"}) {
 		t.Errorf("without its engine: %q", got)
 	}
 	m.engine = nil

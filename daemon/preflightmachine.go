@@ -40,8 +40,8 @@ func Advise(ctx context.Context, c Config) []string {
 	return append(adviseMachine(c, m), c.adviseKubeletConfig()...)
 }
 
-// ProbeEngine returns why the container engine of another program does not answer, if c
-// names one. The embedded one comes with the peer.
+// ProbeEngine returns why the container engine of another program does not answer or could
+// run no pod, if c names one. The embedded one comes with the peer.
 func ProbeEngine(ctx context.Context, c Config) error {
 	if c.RuntimeEndpoint == "" {
 		return nil
@@ -55,7 +55,7 @@ func ProbeEngine(ctx context.Context, c Config) error {
 	if err := e.Probe(ctx); err != nil {
 		return hint.Add(fmt.Errorf("no container engine answers at --runtime-endpoint: %w", err), "start it, or leave the flag out: skein has containerd in it")
 	}
-	return nil
+	return e.CheckSettings(ctx)
 }
 
 // lookAtMachine finds out whether the machine can be the peer that c describes,

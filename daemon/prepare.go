@@ -137,6 +137,9 @@ func (c *Config) Resume(flags *pflag.FlagSet) error {
 	if err := c.Complete(); err != nil {
 		return err
 	}
+	if err := c.checkEngineChange(kept); err != nil {
+		return err
+	}
 	return c.checkMove(kept)
 }
 
@@ -264,7 +267,7 @@ func disableProfiling(env []string) []string {
 func newEngine(c Config, exe string, log *slog.Logger) (*engine.Engine, error) {
 	return engine.New(engine.Config{
 		DataDir: c.DataDir, StateDir: c.StateDir, Endpoint: c.RuntimeEndpoint, Executable: exe, CNIConfDir: c.CNIConfDir,
-		LogLevel: "warn", Log: log,
+		DropInDir: c.DropInDir, LogLevel: "warn", Log: log,
 	})
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/engine/containerd"
 	"skein.dev/skein/engine/programs"
 )
@@ -26,6 +27,13 @@ import (
 // socket path below it, a shim's "<state>/s/<64 hex digits>", must fit into the
 // 107 bytes that the kernel accepts.
 const maxStateDir = 40
+
+const (
+	// defaultPluginDir is where runtimes look for network plugins, and installers put them.
+	defaultPluginDir = "/opt/cni/bin"
+	// systemPath is where containerd finds shims and runtimes that are not the peer's own.
+	systemPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+)
 
 // Config places an engine. DataDir and StateDir belong to the peer; the engine
 // makes directories of its own in them.
@@ -50,6 +58,9 @@ type Config struct {
 	// CNIBinDirs are searched for network plugins after the unpacked programs.
 	// Nil means /opt/cni/bin.
 	CNIBinDirs []string
+	// DropInDir is the directory of files with further runtime handlers. Empty
+	// means <DataDir>/containerd.d.
+	DropInDir string
 	// LogLevel is containerd's. Empty means "info".
 	LogLevel string
 	// Log may be nil.
@@ -87,8 +98,9 @@ func New(cfg Config) (*Engine, error) {
 		e.cfg.CNIConfDir = filepath.Join(cfg.DataDir, "cni", "net.d")
 	}
 	if cfg.CNIBinDirs == nil {
-		e.cfg.CNIBinDirs = []string{"/opt/cni/bin"}
+		e.cfg.CNIBinDirs = []string{defaultPluginDir}
 	}
+	e.cfg.DropInDir = cmp.Or(cfg.DropInDir, filepath.Join(cfg.DataDir, "containerd.d"))
 	if cfg.LogLevel == "" {
 		e.cfg.LogLevel = "info"
 	}
@@ -117,6 +129,14 @@ func (e *Engine) Endpoint() string {
 // CNIConfDir returns the directory for the network configuration.
 func (e *Engine) CNIConfDir() string { return e.cfg.CNIConfDir }
 
+// CNIVersion returns the newest version of CNI's specification that the runtime is sure to know.
+func (e *Engine) CNIVersion() string {
+	if !e.Embedded() {
+		return "1.0.0" // containerd 1.6 knows no later one
+	}
+	return "1.1.0"
+}
+
 // AgentDir returns a directory with nothing in it but containerd.sock, for agents that
 // look for /run/containerd.
 func (e *Engine) AgentDir() string { return filepath.Join(e.cfg.StateDir, "agents") }
@@ -138,12 +158,11 @@ func (e *Engine) Process() Process {
 	if !e.Embedded() {
 		return Process{}
 	}
-	path := e.ProgramsDir() + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 	p := Process{
 		Path: e.cfg.Executable,
 		Argv: []string{containerd.Program, "--config", e.configPath(), "--log-level", e.cfg.LogLevel},
 		Env: []string{
-			"PATH=" + path, containerd.CNIResults + "=" + filepath.Join(e.cfg.DataDir, "cni"),
+			"PATH=" + e.searchPath(), containerd.CNIResults + "=" + filepath.Join(e.cfg.DataDir, "cni"),
 			containerd.SocketLink + "=" + socketPath(e.Endpoint()) + ":" + filepath.Join(e.AgentDir(), "containerd.sock"),
 		},
 	}
@@ -155,6 +174,8 @@ func (e *Engine) Process() Process {
 	}
 	return p
 }
+
+func (e *Engine) searchPath() string { return e.ProgramsDir() + ":" + systemPath }
 
 func (e *Engine) configPath() string { return filepath.Join(e.cfg.StateDir, "containerd.toml") }
 
@@ -183,11 +204,18 @@ func (e *Engine) Prepare(ctx context.Context) error {
 	if err := os.Chmod(e.cfg.StateDir, 0o711); err != nil {
 		return fmt.Errorf("open engine directory: %w", err)
 	}
-	if err := os.WriteFile(e.configPath(), []byte(renderConfig(s)), 0o600); err != nil {
-		return fmt.Errorf("write containerd configuration: %w", err)
+	if err := e.writeConfig(); err != nil {
+		return err
 	}
 	if s.RestrictOOMScore {
 		e.log.WarnContext(ctx, "no permission to lower oom scores, pods keep at least this process' own")
+	}
+	return nil
+}
+
+func (e *Engine) writeConfig() error {
+	if err := atomicfile.Write(e.configPath(), []byte(renderConfig(e.makeSettings())), 0o600); err != nil {
+		return fmt.Errorf("write containerd configuration: %w", err)
 	}
 	return nil
 }
@@ -203,6 +231,7 @@ func (e *Engine) makeSettings() containerdSettings {
 		Temp:             filepath.Join(dir, "tmp"), // short as well: runc's console sockets are made in it
 		RuncRoot:         filepath.Join(dir, "runc"),
 		Runc:             filepath.Join(e.ProgramsDir(), programs.Runc),
+		Handlers:         e.handlersPath(),
 		PauseImage:       PauseImage,
 		RegistryHosts:    filepath.Join(e.cfg.DataDir, "registry"),
 		CNIBinDirs:       append([]string{e.ProgramsDir()}, e.cfg.CNIBinDirs...),

@@ -30,6 +30,8 @@ type node struct {
 	cgroup string
 	log    *os.File
 	ctd    *exec.Cmd
+
+	handler string // of the pods that are run from now on
 }
 
 func newNode(t *testing.T) *node {
@@ -163,7 +165,7 @@ func (n *node) runPod(t *testing.T, name string) (sandbox, container string) {
 			SecurityContext: &runtimeapi.LinuxSandboxSecurityContext{NamespaceOptions: pid, Seccomp: seccomp},
 		},
 	}
-	run, err := cri.RunPodSandbox(t.Context(), &runtimeapi.RunPodSandboxRequest{Config: pod})
+	run, err := cri.RunPodSandbox(t.Context(), &runtimeapi.RunPodSandboxRequest{Config: pod, RuntimeHandler: n.handler})
 	must(t, err)
 	t.Cleanup(func() { n.removePod(t, run.PodSandboxId) })
 	made, err := cri.CreateContainer(t.Context(), &runtimeapi.CreateContainerRequest{

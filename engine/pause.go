@@ -22,13 +22,19 @@ import (
 // never pulled.
 const PauseImage = "skein.dev/pause:1"
 
-// EnsurePause imports the sandbox image unless the embedded containerd has it;
-// no pod starts without it. An external runtime has its own, and nothing
-// happens.
+// EnsurePause imports the sandbox image unless containerd has it; no pod of the
+// embedded one starts without it. An external one may be told to use it, on a
+// machine that reaches no registry, and else pulls its own.
 func (e *Engine) EnsurePause(ctx context.Context) error {
-	if !e.Embedded() {
+	err := e.importPause(ctx)
+	if err != nil && !e.Embedded() {
+		e.log.DebugContext(ctx, "the external runtime does not take the sandbox image", "err", err)
 		return nil
 	}
+	return err
+}
+
+func (e *Engine) importPause(ctx context.Context) error {
 	program, err := programs.Read(programs.Pause)
 	if err != nil {
 		return err

@@ -13,12 +13,17 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// Ready waits until the engine can run containers and has the sandbox image; a
-// network configuration may still be missing. If ctx ends first, the error
-// contains the engine's last response.
+// Ready waits until the engine can run containers and has the sandbox image and the
+// network plugin; a network configuration may still be missing. If ctx ends first,
+// the error contains the engine's last response.
 func (e *Engine) Ready(ctx context.Context) error {
 	if err := e.waitUntilReady(ctx); err != nil {
 		return err
+	}
+	if !e.Embedded() {
+		if err := e.prepareExternal(ctx); err != nil {
+			return err
+		}
 	}
 	return e.EnsurePause(ctx)
 }
@@ -86,6 +91,16 @@ func (e *Engine) dialRuntime() (*grpc.ClientConn, error) {
 		return nil, fmt.Errorf("open container engine at %s: %w", e.Endpoint(), err)
 	}
 	return conn, nil
+}
+
+// withRuntimeService calls act with a connection to the runtime.
+func (e *Engine) withRuntimeService(act func(runtimeapi.RuntimeServiceClient) error) error {
+	conn, err := e.dialRuntime()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return act(runtimeapi.NewRuntimeServiceClient(conn))
 }
 
 // withImageService calls act with a connection to the runtime's image service.

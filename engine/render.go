@@ -12,6 +12,7 @@ type containerdSettings struct {
 	Socket           string
 	ShimSockets      string
 	RuncRoot, Runc   string
+	Handlers         string // the file of further runtime handlers; may be missing
 	Temp             string
 	PauseImage       string
 	RegistryHosts    string
@@ -20,8 +21,10 @@ type containerdSettings struct {
 	RestrictOOMScore bool
 }
 
-// renderConfig returns containerd's configuration, in TOML of version 4. It is
-// pure.
+// configVersion is the version of containerd's configuration that is written.
+const configVersion = 4
+
+// renderConfig returns containerd's configuration, in TOML. It is pure.
 //
 // Every path is set: the defaults below /run and /var are shared by all
 // containerds of a machine (the NRI socket, the mounts of network namespaces,
@@ -31,11 +34,11 @@ func renderConfig(s containerdSettings) string {
 	line := func(indent int, format string, args ...any) {
 		fmt.Fprintf(&b, strings.Repeat("  ", indent)+format+"\n", args...)
 	}
-	line(0, "version = 4")
+	line(0, "version = %d", configVersion)
 	line(0, "root = %s", quoteTOML(s.Root))
 	line(0, "state = %s", quoteTOML(s.State))
 	line(0, "temp = %s", quoteTOML(s.Temp))
-	line(0, "imports = []")
+	line(0, "imports = [%s]", quoteTOML(strings.TrimSuffix(s.Handlers, ".toml")+"*.toml")) // a pattern need not match
 	line(0, "disabled_plugins = []")
 	line(0, "[plugins]")
 	line(1, "[plugins.'io.containerd.server.v1.grpc']")

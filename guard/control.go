@@ -24,6 +24,8 @@ const (
 	RestartDaemon Act = "restart-daemon"
 	// ReplaceEngine ends a containerd that hangs and starts it again; containers live on.
 	ReplaceEngine Act = "replace-engine"
+	// RestartEngine ends containerd in order and starts it again; containers live on.
+	RestartEngine Act = "restart-engine"
 	// StopDaemon ends the daemon and the guard; containerd lives on.
 	StopDaemon Act = "stop-daemon"
 	// StopAll ends containerd too. Containers live on all the same: ending
@@ -152,10 +154,9 @@ func (s *Supervisor) handleRequest(req request) error {
 	case RestartDaemon:
 		return s.daemon.requestRestart(errRestart)
 	case ReplaceEngine:
-		if s.engine == nil {
-			return errors.New("guard: the container engine is another's")
-		}
-		return s.engine.requestRestart(errHangs)
+		return s.restartEngine(errHangs)
+	case RestartEngine:
+		return s.restartEngine(errRestart)
 	case StandIn:
 		s.standby.setWanted(true)
 		return nil
@@ -188,4 +189,11 @@ func (s *Supervisor) handleRequest(req request) error {
 	default:
 		return fmt.Errorf("guard: unknown action %q", req.Act)
 	}
+}
+
+func (s *Supervisor) restartEngine(why error) error {
+	if s.engine == nil {
+		return errors.New("guard: the container engine is another's")
+	}
+	return s.engine.requestRestart(why)
 }

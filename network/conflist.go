@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -31,6 +32,8 @@ type CNIConfig struct {
 	DataDir string
 	// Type is the plugin's program name; default [cni.Type].
 	Type string
+	// Version is that of CNI's specification in a new configuration; default 1.1.0.
+	Version string
 }
 
 const conflistName = "10-skein.conflist"
@@ -111,7 +114,7 @@ func (c CNIConfig) writeConflist(netns string, mtu int) error {
 	}
 	path := filepath.Join(c.Dir, conflistName)
 	have, readErr := os.ReadFile(path)
-	list, changed := mergePlugin(have, own)
+	list, changed := c.mergePlugin(have, own)
 	if !changed {
 		return nil
 	}
@@ -132,7 +135,7 @@ func (c CNIConfig) writeConflist(netns string, mtu int) error {
 
 // mergePlugin returns the configuration in file with own as our plugin's entry. The rest
 // stays: chained plugins, as Istio's and Linkerd's, add themselves to the file.
-func mergePlugin(file []byte, own map[string]any) (list map[string]any, changed bool) {
+func (c CNIConfig) mergePlugin(file []byte, own map[string]any) (list map[string]any, changed bool) {
 	if json.Unmarshal(file, &list) == nil {
 		plugins, _ := list["plugins"].([]any)
 		for i, p := range plugins {
@@ -142,7 +145,7 @@ func mergePlugin(file []byte, own map[string]any) (list map[string]any, changed 
 			}
 		}
 	}
-	return map[string]any{"cniVersion": "1.1.0", "name": "skein", "plugins": []any{own}}, true
+	return map[string]any{"cniVersion": cmp.Or(c.Version, "1.1.0"), "name": "skein", "plugins": []any{own}}, true
 }
 
 // renderPlugin returns our plugin's entry, as package json decodes it.

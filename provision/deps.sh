@@ -7,7 +7,24 @@
 #   provision/deps.sh vm     what `make test-vm` needs as well
 #   provision/deps.sh browser  what `make browser` needs as well, beside Node.js
 #   provision/deps.sh syslog   the receiver that `make nightly` forwards logs to
+#   provision/deps.sh engines DIR  unpacks Debian's containerd and runc into DIR, for the test of other engines
 set -euo pipefail
+
+# They are not installed: that would start a service, whose /run/containerd and /etc/cni the peers
+# of other tests want for themselves, and would remove the containerd of a Docker.
+if [[ ${1:-} == engines ]]; then
+	if [[ -x $2/usr/bin/containerd ]] || ! command -v apt-get >/dev/null; then
+		exit 0
+	fi
+	debs=$(mktemp -d)
+	trap 'rm -rf "$debs"' EXIT
+	download() { (cd "$debs" && apt-get download -qq -o APT::Sandbox::User="$(id -un)" containerd runc); }
+	download 2>/dev/null || { apt-get update -q >&2 && download; }
+	mkdir -p "$2"
+	dpkg-deb -x "$debs"/runc_*.deb "$2"
+	dpkg-deb -x "$debs"/containerd_*.deb "$2"
+	exit 0
+fi
 
 packages=(
 	gcc libc6-dev       # runc joins namespaces in C; pause is C

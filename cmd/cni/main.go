@@ -4,6 +4,9 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
+
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/version"
 
@@ -11,5 +14,9 @@ import (
 )
 
 func main() {
+	if filepath.Base(os.Args[0]) == cni.LoopbackType {
+		skel.PluginMainFuncs(cni.LoopbackFuncs(), version.All, "Skein CNI plugin: the loopback interface of a pod")
+		return
+	}
 	skel.PluginMainFuncs(cni.Funcs(), version.All, "Skein CNI plugin: a routed veth pair for each pod")
 }

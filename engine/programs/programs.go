@@ -114,28 +114,36 @@ func (p packedProgram) copyTo(w io.Writer) error {
 // processes that run the old program keep it. Unpack may be repeated, and may
 // run at the same time as that of another process.
 func Unpack(dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("make programs directory: %w", err)
-	}
 	for _, name := range All() {
-		if err := unpackProgram(dir, name); err != nil {
+		if err := Install(name, filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("unpack program %s: %w", name, err)
 		}
 	}
 	return nil
 }
 
-// unpackProgram writes one program unless it is up to date.
-func unpackProgram(dir, name string) error {
+// Install writes one program to path as [Unpack] does.
+func Install(name, path string) error {
 	p, err := findProgram(name)
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(dir, name)
 	if p.matchesFile(path) {
 		return nil
 	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return fmt.Errorf("make programs directory: %w", err)
+	}
 	return atomicfile.WriteSyncedFrom(path, 0o755, p.copyTo)
+}
+
+// Uninstall removes the file at path if it is that program.
+func Uninstall(name, path string) error {
+	p, err := findProgram(name)
+	if err != nil || !p.matchesFile(path) {
+		return err
+	}
+	return os.Remove(path)
 }
 
 // matchesFile reports whether the file at path is this program.
