@@ -20,6 +20,7 @@ import (
 	kubeletapis "k8s.io/kubelet/pkg/apis"
 
 	"skein.dev/skein/api/peerid"
+	"skein.dev/skein/api/podrefs"
 	"skein.dev/skein/apiserver/authz"
 )
 
@@ -326,9 +327,9 @@ func firstReferencedResource(p *corev1.Pod) string {
 	switch {
 	case p.Spec.ServiceAccountName != "":
 		return "serviceaccounts"
-	case len(authz.Secrets(p)) > 0:
+	case len(podrefs.Secrets(p)) > 0:
 		return "secrets"
-	case len(authz.ConfigMaps(p)) > 0:
+	case len(podrefs.ConfigMaps(p)) > 0:
 		return "configmaps"
 	case len(p.Spec.ResourceClaims) > 0:
 		return "resourceclaims"
