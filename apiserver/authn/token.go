@@ -56,6 +56,8 @@ type TokensConfig struct {
 	// default.
 	Audiences []string
 	Reader    Reader
+	// NoteUse is told of each Secret whose token is shown. It must not block; it may be nil.
+	NoteUse func(*corev1.Secret)
 }
 
 var _ authenticator.Token = (*Tokens)(nil)

@@ -2,13 +2,16 @@ package systemobjects
 
 import (
 	"context"
+	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"skein.dev/skein/api/ingressclass"
+	"skein.dev/skein/api/legacytoken"
 	"skein.dev/skein/apiserver/admit"
 	"skein.dev/skein/apiserver/objects"
 )
@@ -36,7 +39,22 @@ func (k *Keeper) createDefaults(ctx context.Context) error {
 	if err := k.createIngressClass(ctx); err != nil {
 		return err
 	}
+	if err := k.createTokenTracking(ctx); err != nil {
+		return err
+	}
 	return k.createServiceCIDR(ctx)
+}
+
+// createTokenTracking notes from which day on the uses of tokens in Secrets are recorded: one
+// that has none on record has been unused since then, and no longer.
+func (k *Keeper) createTokenTracking(ctx context.Context) error {
+	if k.cfg.Objects.Exists("/configmaps", metav1.NamespaceSystem, legacytoken.TrackingConfigMap) {
+		return nil
+	}
+	_, err := k.client.CoreV1().ConfigMaps(metav1.NamespaceSystem).Create(ctx, &corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Name: legacytoken.TrackingConfigMap}, Data: map[string]string{legacytoken.SinceKey: legacytoken.FormatDay(time.Now())},
+	}, metav1.CreateOptions{})
+	return ignoreExisting(err)
 }
 
 // createIngressClass creates the class that charts and people look for. It is not the default one:

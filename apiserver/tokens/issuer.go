@@ -13,6 +13,7 @@ import (
 	"net/http"
 
 	"github.com/emicklei/go-restful/v3"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apiserver/pkg/registry/rest"
 
 	"skein.dev/skein/api/store"
@@ -47,6 +48,7 @@ type Issuer struct {
 
 	keys    *keyStore
 	objects *objects.Reader
+	used    chan types.NamespacedName // Secrets, see noteUse
 }
 
 // New returns an issuer that works until ctx ends.
@@ -56,9 +58,11 @@ func New(ctx context.Context, c Config) (*Issuer, error) {
 		return nil, err
 	}
 	keys := &keyStore{ctx: ctx, store: c.Store, initial: key, sealer: c.Sealer, log: c.Log}
-	return &Issuer{keys: keys, objects: c.Objects, Tokens: authn.NewTokens(authn.TokensConfig{
-		Keys: keys.currentKeys, CatchUp: c.Objects.CatchUp, Issuer: c.Name, Audiences: []string{c.Name}, Reader: c.Objects,
-	})}, nil
+	i := &Issuer{keys: keys, objects: c.Objects, used: make(chan types.NamespacedName, maxUnrecorded)}
+	i.Tokens = authn.NewTokens(authn.TokensConfig{
+		Keys: keys.currentKeys, CatchUp: c.Objects.CatchUp, Issuer: c.Name, Audiences: []string{c.Name}, Reader: c.Objects, NoteUse: i.noteUse,
+	})
+	return i, nil
 }
 
 // KeysHandler lists, replaces and drops the keys at tokenkey.Path.

@@ -148,6 +148,10 @@ func TestATokenInASecretIsGoodWhileTheSecretHoldsIt(t *testing.T) {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
+	servertest.Eventually(t, "its use is on record", func() bool {
+		got, err := c.CoreV1().Secrets("default").Get(t.Context(), "old", metav1.GetOptions{})
+		return err == nil && got.Labels["kubernetes.io/legacy-token-last-used"] != ""
+	})
 	if st := servertest.Review(t, c, minted, "somebody else"); st.Authenticated {
 		t.Error("it is good for an audience that is not the API")
 	}
