@@ -6,6 +6,7 @@
 package controllers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,6 +75,8 @@ type Config struct {
 	MintToken accounttoken.Mint
 	// Selection says which controllers run; see [Select].
 	Selection Selection
+	// Options change how they work; nil: the defaults. See [ParseOptions].
+	Options *Options
 	// Serves reports whether the API serves a resource; a controller runs only
 	// where all kinds that it needs are served. Nil: only the controllers run
 	// that need no optional kind.
@@ -95,6 +98,9 @@ func New(cfg Config) (*Controllers, error) {
 	if cfg.Members == nil || cfg.As == nil {
 		return nil, errors.New("controllers: access and members are required")
 	}
+	if cfg.Options == nil {
+		cfg.Options = defaultOptions()
+	}
 	var all []run.Controller
 	for _, m := range cfg.listMakers() {
 		if !cfg.Selection.Runs(m.name) || !cfg.servesAll(m.needs) {
@@ -111,7 +117,7 @@ func New(cfg Config) (*Controllers, error) {
 		if err != nil {
 			return nil, fmt.Errorf("make %s: %w", m.name, err)
 		}
-		c.Recorder = access.Recorder
+		c.Recorder, c.Workers = access.Recorder, cmp.Or(cfg.Options.workers[m.name], c.Workers)
 		all = append(all, c)
 	}
 	loop, err := run.New(run.Config{Controllers: all, Log: cfg.Log, MinRevision: cfg.MinRevision})

@@ -10,6 +10,7 @@ import (
 	"skein.dev/skein/controllers/accounttoken"
 	"skein.dev/skein/controllers/attachdetach"
 	"skein.dev/skein/controllers/autoscale"
+	"skein.dev/skein/controllers/bootstraptoken"
 	"skein.dev/skein/controllers/clusterrole"
 	"skein.dev/skein/controllers/cronjob"
 	"skein.dev/skein/controllers/csr"
@@ -21,6 +22,7 @@ import (
 	"skein.dev/skein/controllers/endpointslice"
 	"skein.dev/skein/controllers/endpointslicemirroring"
 	"skein.dev/skein/controllers/ephemeral"
+	"skein.dev/skein/controllers/expander"
 	"skein.dev/skein/controllers/gc"
 	"skein.dev/skein/controllers/job"
 	"skein.dev/skein/controllers/loadbalancer"
@@ -69,6 +71,11 @@ func adaptKitConstructor(build func(component.Kit) (run.Controller, error)) func
 	return func(a Access) (run.Controller, error) { return build(a.Kit) }
 }
 
+// adaptOptionConstructor adapts the constructor of a controller that needs a kit and an option.
+func adaptOptionConstructor[T any](build func(component.Kit, T) (run.Controller, error), option T) func(Access) (run.Controller, error) {
+	return func(a Access) (run.Controller, error) { return build(a.Kit, option) }
+}
+
 // servesAll reports whether the API serves all resources of a list, which are
 // separated by spaces.
 func (c *Config) servesAll(list string) bool {
@@ -81,18 +88,21 @@ func (c *Config) servesAll(list string) bool {
 }
 
 func (c *Config) listMakers() []maker {
+	o := c.Options
 	all := []maker{
 		{name: "replicaset-controller", account: "replicaset-controller", make: adaptKitConstructor(replicaset.New)},
 		{name: "deployment-controller", account: "deployment-controller", make: adaptKitConstructor(deployment.New)},
-		{name: "endpointslice-controller", account: "endpointslice-controller", make: adaptKitConstructor(endpointslice.New)},
+		{name: "endpointslice-controller", account: "endpointslice-controller", make: adaptOptionConstructor(endpointslice.New, o.endpointsPerSlice)},
 		{name: "endpoints-controller", account: "endpoint-controller", make: adaptKitConstructor(endpoints.New)},
 		{name: "serviceaccount-controller", account: "service-account-controller", make: adaptKitConstructor(serviceaccount.New)},
 		// It makes tokens for every account, which only kube-controller-manager may do.
 		{name: "serviceaccount-token-controller", make: func(a Access) (run.Controller, error) { return accounttoken.New(a.Kit, c.MintToken, c.RootCA) }},
 		{name: "node-lifecycle-controller", account: "node-controller", make: func(a Access) (run.Controller, error) {
-			return nodelifecycle.New(a.Kit, c.Members, nodelifecycle.Fencing{Losses: c.Losses, LeaseTime: c.FencingTime})
+			nodes := o.nodes
+			nodes.KeepPods = !c.Selection.Runs(taintEviction)
+			return nodelifecycle.New(a.Kit, c.Members, nodelifecycle.Fencing{Losses: c.Losses, LeaseTime: c.FencingTime}, nodes)
 		}},
-		{name: "pod-garbage-collector-controller", account: "pod-garbage-collector", make: adaptKitConstructor(podgc.New)},
+		{name: "pod-garbage-collector-controller", account: "pod-garbage-collector", make: adaptOptionConstructor(podgc.New, o.terminatedPods)},
 		{name: "daemonset-controller", account: "daemon-set-controller", needs: "daemonsets.apps controllerrevisions.apps", make: adaptKitConstructor(daemonset.New)},
 		{name: "statefulset-controller", account: "statefulset-controller", needs: "statefulsets.apps controllerrevisions.apps", make: func(a Access) (run.Controller, error) {
 			return statefulset.New(a.Kit, c.servesAll("persistentvolumeclaims"))
@@ -102,7 +112,7 @@ func (c *Config) listMakers() []maker {
 		{name: "ttl-after-finished-controller", account: "ttl-after-finished-controller", needs: "jobs.batch", make: adaptKitConstructor(ttlafterfinished.New)},
 		{name: "replicationcontroller-controller", account: "replication-controller", needs: "replicationcontrollers", make: adaptKitConstructor(replicationcontroller.New)},
 		{name: "resourcequota-controller", account: "resourcequota-controller", needs: "resourcequotas", make: func(a Access) (run.Controller, error) {
-			return resourcequota.New(a.Kit, a.Metadata, c.Serves)
+			return resourcequota.New(a.Kit, a.Metadata, c.Serves, o.quotaPeriod)
 		}},
 		{name: "disruption-controller", account: "disruption-controller", needs: "poddisruptionbudgets.policy statefulsets.apps", make: func(a Access) (run.Controller, error) {
 			return disruption.New(a.Kit, c.Serves)
@@ -110,16 +120,17 @@ func (c *Config) listMakers() []maker {
 		{name: "clusterrole-aggregation-controller", account: "clusterrole-aggregation-controller", needs: "clusterroles.rbac.authorization.k8s.io", make: adaptKitConstructor(clusterrole.New)},
 		{name: "persistentvolumeclaim-protection-controller", account: "pvc-protection-controller", needs: "persistentvolumeclaims", make: adaptKitConstructor(protection.NewClaims)},
 		{name: "endpointslice-mirroring-controller", account: "endpointslicemirroring-controller", needs: "endpointslices.discovery.k8s.io", make: adaptKitConstructor(endpointslicemirroring.New)},
-		{name: "horizontal-pod-autoscaler-controller", account: "horizontal-pod-autoscaler", needs: "horizontalpodautoscalers.autoscaling", make: adaptKitConstructor(autoscale.New)},
+		{name: "horizontal-pod-autoscaler-controller", account: "horizontal-pod-autoscaler", needs: "horizontalpodautoscalers.autoscaling", make: adaptOptionConstructor(autoscale.New, o.autoscaling)},
 		{name: "certificatesigningrequest-approving-controller", account: signing, needs: requests, make: adaptKitConstructor(csr.NewApprover)},
 		{name: "certificatesigningrequest-cleaner-controller", account: signing, needs: requests, make: adaptKitConstructor(csr.NewCleaner)},
 		{name: "podcertificaterequest-cleaner-controller", account: "podcertificaterequestcleaner", needs: "podcertificaterequests.certificates.k8s.io", make: adaptKitConstructor(csr.NewPodCleaner)},
 		{name: "persistentvolume-binder-controller", account: "persistent-volume-binder", needs: "persistentvolumes persistentvolumeclaims storageclasses.storage.k8s.io", make: adaptKitConstructor(volumebinder.New)},
 		{
 			name: "persistentvolume-attach-detach-controller", account: "attachdetach-controller",
-			needs: "persistentvolumes persistentvolumeclaims csidrivers.storage.k8s.io volumeattachments.storage.k8s.io", make: adaptKitConstructor(attachdetach.New),
+			needs: "persistentvolumes persistentvolumeclaims csidrivers.storage.k8s.io volumeattachments.storage.k8s.io", make: adaptOptionConstructor(attachdetach.New, o.volumes),
 		},
 		{name: "podgroup-protection-controller", account: "podgroup-protection-controller", needs: "podgroups.scheduling.k8s.io", make: adaptKitConstructor(protection.NewPodGroups)},
+		{name: "persistentvolume-expander-controller", account: "expand-controller", needs: "persistentvolumeclaims", make: adaptKitConstructor(expander.New)},
 		{name: "ephemeral-volume-controller", account: "ephemeral-volume-controller", needs: "persistentvolumeclaims", make: adaptKitConstructor(ephemeral.New)},
 		{name: "persistentvolume-protection-controller", account: "pv-protection-controller", needs: "persistentvolumes", make: adaptKitConstructor(protection.NewVolumes)},
 		{
@@ -145,7 +156,7 @@ func (c *Config) listMakers() []maker {
 			return gc.New(a.Kit, a.Metadata, c.Monitor)
 		}},
 	}
-	return slices.Concat(all, c.listAuthorityMakers(), c.listAutoscalerMakers(), listDeviceMakers())
+	return slices.Concat(all, c.listAuthorityMakers(), c.listTokenMakers(), c.listAutoscalerMakers(), listDeviceMakers())
 }
 
 // listDeviceMakers returns the controllers of dynamic resource allocation.
@@ -176,6 +187,18 @@ func (c *Config) listAutoscalerMakers() (all []maker) {
 	return all
 }
 
+// listTokenMakers returns the controllers that look after tokens in Secrets.
+func (c *Config) listTokenMakers() []maker {
+	return []maker{
+		{
+			name: "legacy-serviceaccount-token-cleaner-controller", account: "legacy-service-account-token-cleaner",
+			make: adaptOptionConstructor(accounttoken.NewCleaner, c.Options.tokenCleanupPeriod),
+		},
+		{name: "bootstrap-signer-controller", account: "bootstrap-signer", make: adaptKitConstructor(bootstraptoken.NewSigner)},
+		{name: "token-cleaner-controller", account: "token-cleaner", make: adaptKitConstructor(bootstraptoken.NewCleaner)},
+	}
+}
+
 // The resource of certificate requests, and the account of their controllers.
 const (
 	requests = "certificatesigningrequests.certificates.k8s.io"
@@ -195,7 +218,7 @@ func (c *Config) listAuthorityMakers() (all []maker) {
 	}
 	if c.ClientCA != nil && c.ServingCA != nil {
 		all = append(all, maker{name: "certificatesigningrequest-signing-controller", account: signing, needs: requests, make: func(a Access) (run.Controller, error) {
-			return csr.NewSigner(a.Kit, c.ClientCA, c.ServingCA)
+			return csr.NewSigner(a.Kit, c.ClientCA, c.ServingCA, c.Options.signingDuration)
 		}})
 	}
 	return all

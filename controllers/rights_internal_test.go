@@ -38,6 +38,12 @@ func rules(t *testing.T, m maker) (all []rbacv1.PolicyRule) {
 			all = append(all, roles[b.RoleRef.Name]...)
 		}
 	}
+	for _, b := range first.RoleBindings { // in the one namespace that it works in
+		i := slices.IndexFunc(first.Roles, func(r *rbacv1.Role) bool { return r.Namespace == b.Namespace && r.Name == b.RoleRef.Name })
+		if i >= 0 && slices.ContainsFunc(b.Subjects, func(s rbacv1.Subject) bool { return s.Kind == rbacv1.ServiceAccountKind && s.Name == m.account }) {
+			all = append(all, first.Roles[i].Rules...)
+		}
+	}
 	return all
 }
 
@@ -54,12 +60,15 @@ func TestEachControllerIsAUserThatMayWriteWhatItDeclares(t *testing.T) {
 	cfg := Config{
 		Members: membertest.New(), RootCA: trust.New([]byte("root")), ClientCA: none, ServingCA: none,
 		Definitions: cache.NewSharedIndexInformer(nil, nil, 0, nil), Monitor: func(schema.GroupVersionResource) cache.SharedIndexInformer { return nil },
-		NodeGroups: &nodegroup.Config{}, Serves: func(schema.GroupResource) bool { return true },
+		NodeGroups: &nodegroup.Config{}, Serves: func(schema.GroupResource) bool { return true }, Options: defaultOptions(),
 	}
 	client := fake.NewClientset()
 	access := Access{Kit: component.Kit{Client: client, Informers: informers.NewSharedInformerFactory(client, 0), Recorder: &events.FakeRecorder{}}}
 	for _, m := range cfg.listMakers() {
 		t.Run(m.name, func(t *testing.T) {
+			if !slices.Contains(Names(), m.name) {
+				t.Error("--controllers does not know it")
+			}
 			have := rules(t, m)
 			if len(have) == 0 {
 				t.Fatalf("%s has no rights at first", m.userName())

@@ -59,8 +59,38 @@ func (s Selection) Runs(name string) bool {
 // None reports whether no controller is to run at all.
 func (s Selection) None() bool { return !slices.ContainsFunc(Names(), s.Runs) }
 
-// Names returns all names that [Select] knows: upstream's. Some controllers
-// have no work in a mesh; their names are accepted and do nothing.
+// The controller of nodes, and the name of its half that deletes pods.
+const nodeLifecycle, taintEviction = "node-lifecycle-controller", "taint-eviction-controller"
+
+// Notes says where the selection does not have the effect that it has upstream.
+func (s Selection) Notes() (notes []string) {
+	for _, name := range Names() {
+		if why, ok := listWorkless()[name]; ok && (s.on[name] || s.off[name]) {
+			notes = append(notes, fmt.Sprintf("naming %s has no effect: %s", name, why))
+		}
+	}
+	switch {
+	case s.Runs(taintEviction) && !s.Runs(nodeLifecycle):
+		notes = append(notes, taintEviction+" does not run: it is a part of "+nodeLifecycle)
+	case !s.Runs(taintEviction) && s.Runs(nodeLifecycle):
+		notes = append(notes, "without "+taintEviction+" the pods of a lost machine are not replaced, those of StatefulSets neither")
+	}
+	return notes
+}
+
+// listWorkless returns upstream's controllers that have no work in a mesh, each with the reason.
+func listWorkless() map[string]string {
+	return map[string]string{
+		"ttl-controller":                              "it tells kubelets how long to cache Secrets and ConfigMaps, and ours follow them",
+		"node-ipam-controller":                        "a peer always gets its range of pod addresses when it joins, and no other node gets one",
+		"storageversion-garbage-collector-controller": "the API that it cleans up, internal.apiserver.k8s.io, is not served",
+		"resourcepoolstatusrequest-controller":        "its API is alpha and not served",
+		"selinux-warning-controller":                  "no volume is mounted with an SELinux label, so none can conflict",
+	}
+}
+
+// Names returns all names that [Select] knows: upstream's and our own. Some controllers
+// have no work in a mesh; their names are accepted, see [Selection.Notes].
 func Names() []string {
 	out := make([]string, 0, len(controllerNames()))
 	for _, a := range controllerNames() {
@@ -133,6 +163,8 @@ func controllerNames() [][]string {
 		{"validatingadmissionpolicy-status-controller"},
 		{"volumeattributesclass-protection-controller"},
 		{"networkpolicy-selector-controller"},  // ours alone
+		{"ingress-status-controller"},          // likewise
+		{"service-lb-controller", "service"},   // upstream: the cloud's
 		{"vertical-pod-autoscaler-controller"}, // upstream: programs of their own
 		{"cluster-autoscaler-controller"},      // likewise
 		{"service-cidr-controller"},

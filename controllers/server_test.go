@@ -40,15 +40,23 @@ import (
 // user's rights do not reach.
 type mesh struct {
 	*testing.T
-	server  *servertest.Server
-	admin   *kubernetes.Clientset
-	members *membertest.View
-	root    *trust.Bundle
+	server    *servertest.Server
+	admin     *kubernetes.Clientset
+	members   *membertest.View
+	root      *trust.Bundle
+	options   []string // of the controllers
+	selection []string
 }
 
 func serve(t *testing.T) *mesh {
 	t.Helper()
-	m := &mesh{T: t, members: membertest.New(), server: servertest.Start(t)}
+	return serveWith(t, nil, nil)
+}
+
+// serveWith takes the values of --controllers and --controller-options.
+func serveWith(t *testing.T, selection, options []string) *mesh {
+	t.Helper()
+	m := &mesh{T: t, members: membertest.New(), server: servertest.Start(t), selection: selection, options: options}
 	m.admin, m.root = m.server.Admin, trust.New(m.server.CA.PEM)
 	for _, n := range []string{"n1", "n2", "n3"} {
 		m.node(n)
@@ -100,7 +108,13 @@ func (m *mesh) components() {
 	}
 	cert, key := m.server.CA.Cert, m.server.CA.Key
 	authority := func() *csr.Authority { return &csr.Authority{Cert: cert, Key: key} }
+	selection, err := controllers.Select(m.selection)
+	options, err2 := controllers.ParseOptions(m.options)
+	if err != nil || err2 != nil {
+		m.Fatal(err, err2)
+	}
 	all, err := controllers.New(controllers.Config{
+		Selection: selection, Options: options,
 		As: as, Log: log, Members: m.members, RootCA: m.root, Serves: served,
 		MintToken: func(a *corev1.ServiceAccount, _ *corev1.Secret) (string, error) { return "token of " + a.Name, nil },
 		ClientCA:  authority, ServingCA: authority,

@@ -44,6 +44,9 @@ func (c *Config) checkParts() error {
 	if _, err := controllers.Select(c.Controllers); err != nil {
 		return fmt.Errorf("controllers: %w", err)
 	}
+	if _, err := controllers.ParseOptions(c.ControllerFlags); err != nil {
+		return fmt.Errorf("controller-options: %w", err)
+	}
 	_, err := c.readSchedulerFile()
 	return err
 }

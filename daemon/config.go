@@ -53,6 +53,7 @@ type Config struct {
 	SchedulerConfig string   // a KubeSchedulerConfiguration for a mesh that has none
 	Dashboard       bool     // whether this peer serves /ui/
 	Controllers     []string // which controllers run while this peer has their role, as kube-controller-manager reads it
+	ControllerFlags []string // of kube-controller-manager, as "flag=value"
 	ProvidersDir    string   // where the providers of node groups are; below DataDir if empty
 	EvictionHard    []string // as upstream's flag has them: "signal<amount"; upstream's own if empty
 	ImageHigh       int      // percentage of the images' disk from which on unused ones go
@@ -128,6 +129,7 @@ func (c *Config) addMachineFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.Scheduler, "scheduler", c.Scheduler, "whether this peer may be the one that schedules")
 	fs.StringVar(&c.SchedulerConfig, "scheduler-config", c.SchedulerConfig, "KubeSchedulerConfiguration file; it becomes the ConfigMap kube-system/skein-scheduler, which all peers follow, unless the mesh has that already")
 	fs.StringSliceVar(&c.Controllers, "controllers", c.Controllers, `controllers to run: "*" all that are on by default, "name" this one, "-name" not this one`)
+	fs.StringSliceVar(&c.ControllerFlags, "controller-options", c.ControllerFlags, `flags of kube-controller-manager, such as "terminated-pod-gc-threshold=100" (give it to every peer)`)
 	fs.StringVar(&c.ProvidersDir, "providers-dir", c.ProvidersDir, "directory of what makes and deletes the machines of node groups (default: providers in the data directory)")
 	fs.StringVar(&c.CgroupParent, "cgroup-parent", c.CgroupParent, "cgroup below which this peer makes its own")
 	fs.StringVar(&c.LogLevel, "log-level", c.LogLevel, "debug, info, warn or error")
@@ -368,7 +370,7 @@ func setFlag(fs *pflag.FlagSet, key string, value any) error {
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "dashboard", "history-copies", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "runtime-config-dir", "scheduler-config", "service-node-port-range", "vip"}
+	return []string{"access-log", "controller-options", "dashboard", "history-copies", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "runtime-config-dir", "scheduler-config", "service-node-port-range", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

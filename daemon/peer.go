@@ -396,6 +396,10 @@ func (p *peer) makeControllers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	options, err := controllers.ParseOptions(p.ControllerFlags)
+	if err != nil {
+		return err
+	}
 	groups, err := p.configureNodeGroups(ctx)
 	if err != nil {
 		return err
@@ -403,7 +407,7 @@ func (p *peer) makeControllers(ctx context.Context) error {
 	kits := p.newKits()
 	p.controlMetrics = kits.metrics
 	p.control, err = controllers.New(controllers.Config{
-		Selection: selection, ClientCA: p.keyring.signingAuthority(identity.Clients), ServingCA: p.keyring.signingAuthority(identity.Serving),
+		Selection: selection, Options: options, ClientCA: p.keyring.signingAuthority(identity.Clients), ServingCA: p.keyring.signingAuthority(identity.Serving),
 		As: kits.accessByUser(ctx), Log: p.log.With("component", "controllers"), Members: p.pool, Monitor: p.api.MetadataInformer, RootCA: p.keyring.trusted[identity.Serving],
 		Losses: losses{p.store}, FencingTime: p.FencingTime, Definitions: p.api.Definitions(), NodeGroups: groups,
 		Serves: p.api.Serves, MinRevision: p.assignedAt, MintToken: p.api.MintToken,

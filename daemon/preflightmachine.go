@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/controllers"
 	"skein.dev/skein/kubelet/pressure"
 	"skein.dev/skein/network"
 )
@@ -37,7 +38,8 @@ func Advise(ctx context.Context, c Config) []string {
 	if !c.APIOnly() {
 		m.datapath, _ = network.ChooseDatapath(c.ProxyMode) // the daemon will say why not
 	}
-	return append(adviseMachine(c, m), c.adviseKubeletConfig()...)
+	selection, _ := controllers.Select(c.Controllers) // Complete has checked it
+	return slices.Concat(adviseMachine(c, m), c.adviseKubeletConfig(), selection.Notes())
 }
 
 // ProbeEngine returns why the container engine of another program does not answer or could

@@ -106,7 +106,7 @@ func componentAccess() (a Access) {
 	record.APIGroups = append(record.APIGroups, "events.k8s.io")
 	// The loop of all controllers records events for objects that it gives up.
 	// Upstream gives these controllers no permission for events.
-	role("system:skein-recorder", accountSubjects("clusterrole-aggregation-controller", "namespace-controller", "pod-garbage-collector", "podcertificaterequestcleaner"), record)
+	role("system:skein-recorder", accountSubjects("clusterrole-aggregation-controller", "namespace-controller", "pod-garbage-collector", "podcertificaterequestcleaner", "legacy-service-account-token-cleaner"), record)
 	role("system:skein-dns", userSubject("system:skein-dns"),
 		newRule("", resourceNames("services", "pods", "nodes", "configmaps"), readVerbs()...), // the config map is kube-system/coredns
 		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),

@@ -41,18 +41,26 @@ type Controller struct {
 	volumes     corelisters.PersistentVolumeLister
 	drivers     storagelisters.CSIDriverLister
 	attachments storagelisters.VolumeAttachmentLister
+	options     Options
+}
+
+// Options are upstream's flags of this controller.
+type Options struct {
+	// NeverForceDetach leaves its volumes to a node that is not Ready, however long that lasts,
+	// unless it is fenced or marked as out of service.
+	NeverForceDetach bool
 }
 
 // nodeIndex finds the pods with claims by their node.
 const nodeIndex = "node-with-claims"
 
 // New takes its informers from kit.
-func New(kit component.Kit) (run.Controller, error) {
+func New(kit component.Kit, o Options) (run.Controller, error) {
 	core, storage := kit.Informers.Core().V1(), kit.Informers.Storage().V1()
 	c := &Controller{
 		kit: kit, pods: core.Pods().Informer(), podLister: core.Pods().Lister(), nodes: core.Nodes().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
-		drivers: storage.CSIDrivers().Lister(), attachments: storage.VolumeAttachments().Lister(),
+		drivers: storage.CSIDrivers().Lister(), attachments: storage.VolumeAttachments().Lister(), options: o,
 	}
 	if err := run.IndexBy(c.pods, nodeIndex, func(obj any) []string {
 		if p, ok := obj.(*corev1.Pod); ok && needsVolume(p) {
@@ -183,8 +191,8 @@ const attachRetry = 5 * time.Second
 const lostAfter = 6 * time.Minute
 
 // recheckAfter returns when the node must be looked at again without an event.
-func (*Controller) recheckAfter(n Node, after time.Duration) time.Duration {
-	if after == 0 && !n.Lost && len(n.Attachments) > 0 && notReadyFor(n.Object) > 0 {
+func (c *Controller) recheckAfter(n Node, after time.Duration) time.Duration {
+	if after == 0 && !n.Lost && !c.options.NeverForceDetach && len(n.Attachments) > 0 && notReadyFor(n.Object) > 0 {
 		return max(lostAfter-notReadyFor(n.Object), time.Second)
 	}
 	return after
@@ -251,7 +259,7 @@ func (c *Controller) readNode(name string) (Node, error) {
 	if err != nil {
 		return n, fmt.Errorf("list attachments: %w", err)
 	}
-	n.Lost = notReadyFor(n.Object) >= lostAfter
+	n.Lost = !c.options.NeverForceDetach && notReadyFor(n.Object) >= lostAfter
 	if notReadyFor(n.Object) > 0 {
 		n.Released = c.releasedVolumes(n.Object)
 	}

@@ -43,7 +43,7 @@ func TestNobodyHasTheVolumeOfAnotherAttached(t *testing.T) {
 	}
 	client := fakeapi.New(t, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}}, theirs, theirClaim, own, ownClaim, pending, bound, pod)
 	factory := informers.NewSharedInformerFactory(client, 0)
-	c, err := attachdetach.New(component.Kit{Client: client, Informers: factory})
+	c, err := attachdetach.New(component.Kit{Client: client, Informers: factory}, attachdetach.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func TestAPodIsToldOfAnAttacherThatSaysNothing(t *testing.T) {
 		a.CreationTimestamp.Time = time.Now().Add(-age)
 		client, recorder := fake.NewClientset(node, v, claim, pod, a), events.NewFakeRecorder(8)
 		factory := informers.NewSharedInformerFactory(client, 0)
-		c, err := attachdetach.New(component.Kit{Client: client, Informers: factory, Recorder: recorder})
+		c, err := attachdetach.New(component.Kit{Client: client, Informers: factory, Recorder: recorder}, attachdetach.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -26,13 +26,10 @@ import (
 	"skein.dev/skein/controllers/run"
 )
 
-// syncPeriod is the time between two looks at an autoscaler's metrics
-// (upstream: --horizontal-pod-autoscaler-sync-period).
-const syncPeriod = 15 * time.Second
-
 // Controller reconciles HorizontalPodAutoscalers.
 type Controller struct {
 	kit         component.Kit
+	options     Options
 	api         rest.Interface // for scales and metrics
 	autoscalers autoscalinglisters.HorizontalPodAutoscalerLister
 	pods        corelisters.PodLister
@@ -49,10 +46,10 @@ type memory struct {
 }
 
 // New takes its informers from kit.
-func New(kit component.Kit) (run.Controller, error) {
+func New(kit component.Kit, o Options) (run.Controller, error) {
 	inf := kit.Informers.Autoscaling().V2().HorizontalPodAutoscalers()
 	c := &Controller{
-		kit: kit, api: kit.Client.CoreV1().RESTClient(), autoscalers: inf.Lister(), pods: kit.Informers.Core().V1().Pods().Lister(),
+		kit: kit, options: o, api: kit.Client.CoreV1().RESTClient(), autoscalers: inf.Lister(), pods: kit.Informers.Core().V1().Pods().Lister(),
 		memory: map[run.Key]*memory{},
 	}
 	return run.Controller{
@@ -80,7 +77,7 @@ func (c *Controller) lookUpMemory(key run.Key, uid types.UID) *memory {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m := c.memory[key]; m == nil || m.uid != uid {
-		c.memory[key] = &memory{uid: uid}
+		c.memory[key] = &memory{uid: uid, history: History{ScaleDownWindow: c.options.ScaleDownWindow}}
 	}
 	return c.memory[key]
 }
@@ -117,5 +114,5 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if err := r.scaleTarget(ctx); err != nil {
 		return 0, err
 	}
-	return syncPeriod, r.writeStatus(ctx)
+	return c.options.SyncPeriod, r.writeStatus(ctx)
 }

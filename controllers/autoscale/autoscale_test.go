@@ -101,7 +101,7 @@ func TestAMetricAsksForAsManyPodsAsMeetItsTarget(t *testing.T) {
 	} {
 		w := autoscale.Workload{
 			Replicas: int32(row.pods), Running: int32(row.pods), Now: now,
-			Tolerances: autoscale.TolerancesOf(parse[autoscalingv2.HorizontalPodAutoscalerBehavior](t, row.behavior)),
+			Tolerances: autoscale.TolerancesOf(parse[autoscalingv2.HorizontalPodAutoscalerBehavior](t, row.behavior), 0.1), Options: autoscale.DefaultOptions(),
 		}
 		for i := range row.pods {
 			w.Pods = append(w.Pods, newPod(fmt.Sprint(i)))
@@ -158,7 +158,7 @@ func TestScalingIsNoFasterThanItsBehavior(t *testing.T) {
 		}},
 	} {
 		spec := parse[autoscalingv2.HorizontalPodAutoscalerSpec](t, "{maxReplicas: 20, behavior: "+row.behavior+"}")
-		var h autoscale.History
+		h := autoscale.History{ScaleDownWindow: 5 * time.Minute}
 		h.Begin(row.current, now)
 		current := row.current
 		for _, s := range row.steps {

@@ -9,23 +9,16 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-const (
-	// scaleDownWindow is the default stabilization window for scaling down;
-	// scaling up has none.
-	scaleDownWindow = 5 * time.Minute
-	// historyTime is the longest window that the API accepts.
-	historyTime = time.Hour
-	// defaultTolerance applies where an autoscaler sets none.
-	defaultTolerance = 0.1
-)
+// historyTime is the longest window that the API accepts.
+const historyTime = time.Hour
 
 // Tolerances are the deviations from the target, as fractions of it, within
 // which nothing is scaled.
 type Tolerances struct{ Up, Down float64 }
 
 // TolerancesOf returns an autoscaler's own tolerances (KEP-4951), or the
-// default ones.
-func TolerancesOf(b *autoscalingv2.HorizontalPodAutoscalerBehavior) Tolerances {
+// default one.
+func TolerancesOf(b *autoscalingv2.HorizontalPodAutoscalerBehavior, defaultTolerance float64) Tolerances {
 	of := func(r *autoscalingv2.HPAScalingRules) float64 {
 		if r == nil || r.Tolerance == nil {
 			return defaultTolerance
@@ -60,6 +53,10 @@ type timedCount struct {
 // History holds an autoscaler's recommendations and changes of the last hour, by
 // which stabilization windows and scaling policies are judged.
 type History struct {
+	// ScaleDownWindow is the stabilization window for scaling down where the autoscaler sets
+	// none; scaling up has none by default.
+	ScaleDownWindow time.Duration
+
 	recommendations []timedCount
 	changes         []timedCount // pods added; negative: removed
 }
@@ -89,11 +86,11 @@ func (h *History) Decide(spec *autoscalingv2.HorizontalPodAutoscalerSpec, curren
 	var stable, slowest, fastest int32
 	if b := spec.Behavior; b != nil && b.ScaleUp != nil && b.ScaleDown != nil {
 		lowest, _ := h.rangeWithin(windowOf(b.ScaleUp, 0), now)
-		_, highest := h.rangeWithin(windowOf(b.ScaleDown, scaleDownWindow), now)
+		_, highest := h.rangeWithin(windowOf(b.ScaleDown, h.ScaleDownWindow), now)
 		stable = min(max(current, lowest), highest)
 		slowest, fastest = current-h.allowedChange(b.ScaleDown, -1, current, now), roundUp(float64(current)+float64(h.allowedChange(b.ScaleUp, 1, current, now)))
 	} else { // as before there was a behavior: to the double, or to four, in each round
-		_, stable = h.rangeWithin(scaleDownWindow, now)
+		_, stable = h.rangeWithin(h.ScaleDownWindow, now)
 		fastest = roundUp(max(2*float64(current), 4))
 	}
 	least := ptr.Deref(spec.MinReplicas, 1)

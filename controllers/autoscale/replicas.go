@@ -15,13 +15,6 @@ import (
 	"skein.dev/skein/controllers/pods"
 )
 
-// Times after a pod's start in which its CPU usage may be that of starting,
-// named as upstream's flags.
-const (
-	initialReadinessDelay   = 30 * time.Second
-	cpuInitializationPeriod = 5 * time.Minute
-)
-
 var (
 	errNoPods    = errors.New("no pods returned by selector while calculating replica count")
 	errNoSamples = errors.New("did not receive metrics for targeted pods (pods might be unready)")
@@ -34,6 +27,7 @@ type Workload struct {
 	Running    int32 // that its status counts
 	Pods       []*corev1.Pod
 	Tolerances Tolerances
+	Options    Options
 	Now        time.Time
 }
 
@@ -206,7 +200,7 @@ func (w Workload) groupPods(m podMetric, samples Samples) (measured, unready, mi
 		}
 		one := podGroup{count: 1, basis: float64(basis)}
 		switch s, ok := samples[p.Name]; {
-		case p.Status.Phase == corev1.PodPending, ok && m.resource == corev1.ResourceCPU && isStarting(p, s, w.Now):
+		case p.Status.Phase == corev1.PodPending, ok && m.resource == corev1.ResourceCPU && w.isStarting(p, s):
 			unready.add(one)
 		case !ok:
 			missing.add(one)
@@ -257,15 +251,15 @@ func (m podMetric) basisOf(p *corev1.Pod) (int64, error) {
 }
 
 // isStarting reports whether a sample of CPU may show what the pod needed to start.
-func isStarting(p *corev1.Pod, s Sample, now time.Time) bool {
+func (w Workload) isStarting(p *corev1.Pod, s Sample) bool {
 	ready := pods.Condition(p, corev1.PodReady)
 	switch {
 	case ready == nil || p.Status.StartTime == nil:
 		return true
-	case now.Sub(p.Status.StartTime.Time) < cpuInitializationPeriod:
+	case w.Now.Sub(p.Status.StartTime.Time) < w.Options.CPUInitializationPeriod:
 		return ready.Status == corev1.ConditionFalse || s.Since.Before(ready.LastTransitionTime.Time)
 	default: // only if it has never been ready
-		return ready.Status == corev1.ConditionFalse && ready.LastTransitionTime.Sub(p.Status.StartTime.Time) < initialReadinessDelay
+		return ready.Status == corev1.ConditionFalse && ready.LastTransitionTime.Sub(p.Status.StartTime.Time) < w.Options.InitialReadinessDelay
 	}
 }
 

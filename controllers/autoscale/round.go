@@ -109,7 +109,10 @@ func (r *round) consultMetrics(ctx context.Context, s *autoscalingv1.Scale) (bes
 	ctx, cancel := context.WithTimeout(ctx, metricsTimeout)
 	defer cancel()
 	source := &metricsClient{api: r.api, namespace: r.hpa.Namespace, pods: selector}
-	w := Workload{Replicas: s.Spec.Replicas, Running: s.Status.Replicas, Pods: selected, Tolerances: TolerancesOf(r.hpa.Spec.Behavior), Now: r.now}
+	w := Workload{
+		Replicas: s.Spec.Replicas, Running: s.Status.Replicas, Pods: selected,
+		Tolerances: TolerancesOf(r.hpa.Spec.Behavior, r.options.Tolerance), Options: r.options, Now: r.now,
+	}
 	all := r.hpa.Spec.Metrics
 	r.hpa.Status.CurrentMetrics = make([]autoscalingv2.MetricStatus, len(all)) // by position: kubectl pairs them with the spec's
 	var failures []Reason

@@ -53,7 +53,7 @@ func newCluster(t *testing.T) *cluster {
 		_ = factory.Core().V1().Pods().Informer().GetStore().Add(newPod(name))
 	}
 	var err error
-	if c.controller, err = autoscale.New(component.Kit{Client: client, Informers: factory, Recorder: c.recorder}); err != nil {
+	if c.controller, err = autoscale.New(component.Kit{Client: client, Informers: factory, Recorder: c.recorder}, autoscale.DefaultOptions()); err != nil {
 		t.Fatal(err)
 	}
 	return c

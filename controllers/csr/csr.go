@@ -27,6 +27,7 @@ type Controller struct {
 	kit      component.Kit
 	requests certlisters.CertificateSigningRequestLister
 	signers  map[string]func() *Authority
+	longest  time.Duration // lifetime of a certificate
 }
 
 func newController(kit component.Kit, name string, writes []string, signers map[string]func() *Authority, step func(*Controller) func(context.Context, run.Key) (time.Duration, error)) (run.Controller, error) {
@@ -38,14 +39,18 @@ func newController(kit component.Kit, name string, writes []string, signers map[
 }
 
 // NewSigner signs approved requests: clients returns the authority for client
-// certificates, serving the one for kubelets' serving certificates.
-func NewSigner(kit component.Kit, clients, serving func() *Authority) (run.Controller, error) {
+// certificates, serving the one for kubelets' serving certificates. None is
+// valid for more than longest.
+func NewSigner(kit component.Kit, clients, serving func() *Authority, longest time.Duration) (run.Controller, error) {
 	signers := map[string]func() *Authority{
 		certv1.KubeAPIServerClientSignerName: clients, certv1.KubeAPIServerClientKubeletSignerName: clients,
 		certv1.KubeletServingSignerName: serving, "kubernetes.io/legacy-unknown": clients,
 	}
 	return newController(kit, "signing", []string{"certificatesigningrequests.certificates.k8s.io/status"}, signers,
-		func(c *Controller) func(context.Context, run.Key) (time.Duration, error) { return c.signRequest })
+		func(c *Controller) func(context.Context, run.Key) (time.Duration, error) {
+			c.longest = longest
+			return c.signRequest
+		})
 }
 
 // NewApprover approves nodes' requests for client certificates.
@@ -88,7 +93,7 @@ func (c *Controller) signRequest(ctx context.Context, key run.Key) (time.Duratio
 		err = CheckPermitted(r.Spec.SignerName, parsed, r.Spec.Usages)
 	}
 	if err == nil {
-		up.Status.Certificate, err = currentAuthority().Sign(parsed, r.Spec.Usages, r.Spec.ExpirationSeconds, time.Now())
+		up.Status.Certificate, err = currentAuthority().Sign(parsed, r.Spec.Usages, ChooseLifetime(r.Spec.ExpirationSeconds, c.longest), time.Now())
 	}
 	if err != nil { // the request cannot change, so another try would fail, too
 		up.Status.Conditions = append(up.Status.Conditions, certv1.CertificateSigningRequestCondition{

@@ -84,7 +84,7 @@ func TestSignedCertificatesAreWhatWasAsked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, err := (&csr.Authority{Cert: ca, Key: key}).Sign(r, client, new(int32(3600)), now)
+	out, err := (&csr.Authority{Cert: ca, Key: key}).Sign(r, client, csr.ChooseLifetime(new(int32(3600)), csr.DefaultLifetime), now)
 	if err != nil {
 		t.Fatal(err)
 	}

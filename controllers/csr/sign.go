@@ -20,19 +20,23 @@ type Authority struct {
 
 // Lifetimes of certificates.
 const (
-	defaultLifetime = 365 * 24 * time.Hour
-	minLifetime     = 10 * time.Minute
+	DefaultLifetime = 365 * 24 * time.Hour
+	MinLifetime     = 10 * time.Minute
 	// backdate is subtracted from NotBefore, for clients whose clocks are
 	// behind.
 	backdate = 5 * time.Minute
 )
 
-// Sign returns the certificate that a request asks for, as PEM.
-func (a *Authority) Sign(r *x509.CertificateRequest, want []certv1.KeyUsage, expiration *int32, now time.Time) ([]byte, error) {
-	life := defaultLifetime
-	if expiration != nil {
-		life = min(defaultLifetime, max(minLifetime, time.Duration(*expiration)*time.Second))
+// ChooseLifetime returns the lifetime for a request's expirationSeconds, which may be nil.
+func ChooseLifetime(expiration *int32, longest time.Duration) time.Duration {
+	if expiration == nil {
+		return longest
 	}
+	return min(longest, max(MinLifetime, time.Duration(*expiration)*time.Second))
+}
+
+// Sign returns the certificate that a request asks for, as PEM.
+func (a *Authority) Sign(r *x509.CertificateRequest, want []certv1.KeyUsage, life time.Duration, now time.Time) ([]byte, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 128))
 	if err != nil {
 		return nil, fmt.Errorf("draw serial number: %w", err)

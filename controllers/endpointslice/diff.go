@@ -9,9 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// MaxEndpoints is the greatest number of endpoints in a slice of this
-// controller.
-const MaxEndpoints = 100
+// DefaultMaxEndpoints is upstream's default for the greatest number of endpoints in a slice.
+const DefaultMaxEndpoints = 100
 
 // Changes holds the slices to create, update and delete.
 type Changes struct {
@@ -20,8 +19,8 @@ type Changes struct {
 
 // Diff changes as few slices as it can: an endpoint stays in its slice, and new
 // ones go first into slices that change anyway, then into slices with space,
-// then into new slices. Its arguments stay unchanged.
-func Diff(svc *corev1.Service, have []*discoveryv1.EndpointSlice, want []Group) Changes {
+// then into new slices. None grows beyond most endpoints. Its arguments stay unchanged.
+func Diff(svc *corev1.Service, have []*discoveryv1.EndpointSlice, want []Group, most int) Changes {
 	var ch Changes
 	meta := Meta(svc)
 	byGroup := map[string][]*discoveryv1.EndpointSlice{}
@@ -33,7 +32,7 @@ func Diff(svc *corev1.Service, have []*discoveryv1.EndpointSlice, want []Group) 
 	}
 	for _, g := range want {
 		k := g.mapKey()
-		ch.addGroup(meta, byGroup[k], g)
+		ch.addGroup(meta, byGroup[k], g, most)
 		delete(byGroup, k)
 	}
 	for _, left := range byGroup { // in any order: all of them are deleted
@@ -50,7 +49,7 @@ type sliceDraft struct {
 	changed   bool
 }
 
-func (ch *Changes) addGroup(meta metav1.ObjectMeta, have []*discoveryv1.EndpointSlice, g Group) {
+func (ch *Changes) addGroup(meta metav1.ObjectMeta, have []*discoveryv1.EndpointSlice, g Group, most int) {
 	missing := map[string]discoveryv1.Endpoint{}
 	for _, e := range g.Endpoints {
 		missing[endpointKey(e)] = e
@@ -78,17 +77,17 @@ func (ch *Changes) addGroup(meta metav1.ObjectMeta, have []*discoveryv1.Endpoint
 			add = append(add, e)
 		}
 	}
-	drafts = placeEndpoints(drafts, add)
+	drafts = placeEndpoints(drafts, add, most)
 	ch.addDrafts(meta, g, drafts)
 }
 
 // placeEndpoints distributes endpoints to drafts: changed ones first, then the
 // fullest.
-func placeEndpoints(drafts []*sliceDraft, add []discoveryv1.Endpoint) []*sliceDraft {
+func placeEndpoints(drafts []*sliceDraft, add []discoveryv1.Endpoint, most int) []*sliceDraft {
 	for len(add) > 0 {
 		var best *sliceDraft
 		for _, d := range drafts {
-			if len(d.endpoints) >= MaxEndpoints {
+			if len(d.endpoints) >= most {
 				continue
 			}
 			if best == nil || (d.changed && !best.changed) || (d.changed == best.changed && len(d.endpoints) > len(best.endpoints)) {
@@ -99,7 +98,7 @@ func placeEndpoints(drafts []*sliceDraft, add []discoveryv1.Endpoint) []*sliceDr
 			best = &sliceDraft{}
 			drafts = append(drafts, best)
 		}
-		n := min(len(add), MaxEndpoints-len(best.endpoints))
+		n := min(len(add), most-len(best.endpoints))
 		best.endpoints = append(best.endpoints, add[:n]...)
 		best.changed = true
 		add = add[n:]

@@ -80,10 +80,10 @@ func TestSlicesSayExactlyWhichPodsThereAre(t *testing.T) {
 				pods = append(pods, pod(from+i, i%3 > 0))
 			}
 			groups := endpointslice.Groups(service(), pods, zone)
-			have = apply(have, endpointslice.Diff(service(), have, groups), &serial)
+			have = apply(have, endpointslice.Diff(service(), have, groups, endpointslice.DefaultMaxEndpoints), &serial)
 			seen := map[string]bool{}
 			for _, s := range have {
-				if len(s.Endpoints) > endpointslice.MaxEndpoints {
+				if len(s.Endpoints) > endpointslice.DefaultMaxEndpoints {
 					t.Fatalf("a slice has %d endpoints", len(s.Endpoints))
 				}
 				for _, e := range s.Endpoints {
@@ -99,7 +99,7 @@ func TestSlicesSayExactlyWhichPodsThereAre(t *testing.T) {
 			if len(have) == 0 {
 				t.Fatal("no slice at all: readers would not know that the service was looked at")
 			}
-			again := endpointslice.Diff(service(), have, groups)
+			again := endpointslice.Diff(service(), have, groups, endpointslice.DefaultMaxEndpoints)
 			if len(again.Create)+len(again.Update)+len(again.Delete) > 0 {
 				t.Fatalf("not stable: %d creates, %d updates, %d deletes", len(again.Create), len(again.Update), len(again.Delete))
 			}
@@ -113,12 +113,12 @@ func TestOnePodRewritesOneSlice(t *testing.T) {
 		pods = append(pods, pod(i, true))
 	}
 	serial := 0
-	have := apply(nil, endpointslice.Diff(service(), nil, endpointslice.Groups(service(), pods, zone)), &serial)
+	have := apply(nil, endpointslice.Diff(service(), nil, endpointslice.Groups(service(), pods, zone), endpointslice.DefaultMaxEndpoints), &serial)
 	if len(have) != 3 {
 		t.Fatalf("%d slices for 250 pods, want 3", len(have))
 	}
 	pods[7] = pod(7, false)
-	ch := endpointslice.Diff(service(), have, endpointslice.Groups(service(), pods, zone))
+	ch := endpointslice.Diff(service(), have, endpointslice.Groups(service(), pods, zone), endpointslice.DefaultMaxEndpoints)
 	if len(ch.Update) != 1 || len(ch.Create)+len(ch.Delete) != 0 {
 		t.Errorf("%d updates, %d creates, %d deletes, want one update", len(ch.Update), len(ch.Create), len(ch.Delete))
 	}

@@ -33,14 +33,15 @@ type Controller struct {
 	nodes        corelisters.NodeLister
 	slices       discoverylisters.EndpointSliceLister
 	expectations *run.Expectations
+	maxEndpoints int // of a slice
 }
 
 // New takes its informers from kit.
-func New(kit component.Kit) (run.Controller, error) {
+func New(kit component.Kit, maxEndpoints int) (run.Controller, error) {
 	core, slices := kit.Informers.Core().V1(), kit.Informers.Discovery().V1().EndpointSlices()
 	c := &Controller{
 		kit: kit, services: core.Services().Lister(), pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
-		slices: slices.Lister(), expectations: run.NewExpectations(slices.Informer()),
+		slices: slices.Lister(), expectations: run.NewExpectations(slices.Informer()), maxEndpoints: maxEndpoints,
 	}
 	return run.Controller{
 		Name: "endpointslice-controller",
@@ -135,7 +136,7 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 			return 0, err
 		}
 	}
-	return 0, c.applyChanges(ctx, key, svc, Diff(svc, have, groups))
+	return 0, c.applyChanges(ctx, key, svc, Diff(svc, have, groups, c.maxEndpoints))
 }
 
 // addHintsByCPU adds topology hints by the zones' CPUs, and records an Event where

@@ -38,7 +38,7 @@ func TestAutoFollowsTheNodesCPUs(t *testing.T) {
 		}
 		told := events.NewFakeRecorder(10)
 		factory := informers.NewSharedInformerFactory(client, 0)
-		c, err := endpointslice.New(component.Kit{Client: client, Informers: factory, Recorder: told})
+		c, err := endpointslice.New(component.Kit{Client: client, Informers: factory, Recorder: told}, endpointslice.DefaultMaxEndpoints)
 		if err != nil {
 			t.Fatal(err)
 		}

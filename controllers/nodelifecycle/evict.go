@@ -159,6 +159,9 @@ func (c *Controller) evictPods(ctx context.Context, node *corev1.Node, health He
 	var next time.Duration
 	taints := c.withTimeAdded(node, now)
 	for _, pod := range c.podsOn(node.Name) {
+		if c.options.KeepPods && pod.DeletionTimestamp == nil {
+			continue
+		}
 		v, after := Judge(pod, taints, health, now)
 		next = minPositive(next, after)
 		if v == Keep {

@@ -97,7 +97,7 @@ func TestPodsThatMustNotRunTwiceAreReplacedOnceTheGuardHasEndedThem(t *testing.T
 				factory := informers.NewSharedInformerFactory(client, 0)
 				controller, err := nodelifecycle.New(component.Kit{
 					Client: client, Informers: factory, Recorder: events.NewFakeRecorder(100), Log: slog.New(slog.DiscardHandler),
-				}, members, nodelifecycle.Fencing{Losses: losses, LeaseTime: c.leaseTime})
+				}, members, nodelifecycle.Fencing{Losses: losses, LeaseTime: c.leaseTime}, nodelifecycle.DefaultOptions())
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -108,9 +108,9 @@ const excludeDisruptionLabel = "node.kubernetes.io/exclude-disruption"
 // MassLoss reports whether so many nodes are not ready that evictions would do
 // harm: the cause is probably this peer's own network, or common to all nodes,
 // and then the pods have nowhere to go. The rule is upstream's: all nodes, or
-// at least three and 55 %. The membership counts beside the conditions, because
+// at least three and that share. The membership counts beside the conditions, because
 // those are written one node at a time.
-func MassLoss(nodes []*corev1.Node, peers []member.Peer, now time.Time) bool {
+func MassLoss(nodes []*corev1.Node, peers []member.Peer, share float64, now time.Time) bool {
 	down, total := 0, 0
 	for _, n := range nodes {
 		ready := conditionStatus(n, corev1.NodeReady)
@@ -122,5 +122,5 @@ func MassLoss(nodes []*corev1.Node, peers []member.Peer, now time.Time) bool {
 			down++
 		}
 	}
-	return total > 0 && (down == total || (down > 2 && float64(down) >= 0.55*float64(total)))
+	return total > 0 && (down == total || (down > 2 && float64(down) >= share*float64(total)))
 }

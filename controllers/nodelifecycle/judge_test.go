@@ -148,7 +148,7 @@ func TestMostNodesInTroubleAreAMassLoss(t *testing.T) {
 		add(row.unready, corev1.ConditionFalse, member.Alive)
 		add(row.unknown, corev1.ConditionUnknown, member.Alive)
 		add(row.dead, corev1.ConditionTrue, member.Dead)
-		if got := nodelifecycle.MassLoss(nodes, peers, now); got != row.want {
+		if got := nodelifecycle.MassLoss(nodes, peers, 0.55, now); got != row.want {
 			t.Errorf("%s: %v, want %v", row.name, got, row.want)
 		}
 	}

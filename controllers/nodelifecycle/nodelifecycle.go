@@ -30,19 +30,33 @@ import (
 
 const (
 	nodeIndex = "node"
-	// evictionRate limits how many nodes a second may begin to evict their
-	// pods, evictionBurst how many at once.
-	evictionRate, evictionBurst = 0.5, 3
+	// evictionBurst is how many nodes may begin to evict their pods at once.
+	evictionBurst = 3
 	// leaseGracePeriod is the time after which a node that is no peer of the
 	// mesh counts as lost if it does not renew its Lease.
 	leaseGracePeriod = 40 * time.Second
 )
+
+// Options say when pods are evicted.
+type Options struct {
+	// EvictionRate limits how many nodes a second may begin to evict their pods.
+	EvictionRate float64
+	// MassLossShare is the share of nodes in trouble from which on none does: see [MassLoss].
+	MassLossShare float64
+	// KeepPods switches upstream's taint-eviction-controller off: nodes get their taints, and no
+	// pod is deleted for them.
+	KeepPods bool
+}
+
+// DefaultOptions returns what holds without flags.
+func DefaultOptions() Options { return Options{EvictionRate: 0.5, MassLossShare: 0.55} }
 
 // Controller reconciles Nodes.
 type Controller struct {
 	kit             component.Kit
 	members         member.View
 	fencing         Fencing
+	options         Options
 	nodes           corelisters.NodeLister
 	leases          coordlisters.LeaseLister
 	pods            cache.SharedIndexInformer
@@ -73,13 +87,13 @@ type report struct {
 }
 
 // New takes its informers from kit; members is the membership of the mesh.
-func New(kit component.Kit, members member.View, f Fencing) (run.Controller, error) {
+func New(kit component.Kit, members member.View, f Fencing, o Options) (run.Controller, error) {
 	core := kit.Informers.Core().V1()
 	leases := kit.Informers.Coordination().V1().Leases()
 	c := &Controller{
-		kit: kit, members: members, fencing: f,
+		kit: kit, members: members, fencing: f, options: o,
 		nodes: core.Nodes().Lister(), pods: core.Pods().Informer(), leases: leases.Lister(),
-		expectations: run.NewExpectations(core.Nodes().Informer()), evictionLimiter: rate.NewLimiter(evictionRate, evictionBurst), massLossChanged: make(chan struct{}, 1),
+		expectations: run.NewExpectations(core.Nodes().Informer()), evictionLimiter: rate.NewLimiter(rate.Limit(o.EvictionRate), evictionBurst), massLossChanged: make(chan struct{}, 1),
 	}
 	c.resetState()
 	if err := run.IndexBy(c.pods, nodeIndex, nodeOf); err != nil {
@@ -290,7 +304,7 @@ func (c *Controller) updateTaints(ctx context.Context, node *corev1.Node, peers 
 	if err != nil {
 		return node, 0, fmt.Errorf("list nodes: %w", err)
 	}
-	execute := !MassLoss(all, peers, now)
+	execute := !MassLoss(all, peers, c.options.MassLossShare, now)
 	c.recordMassLoss(!execute)
 	want := Taints(node, execute, now)
 	var wait time.Duration

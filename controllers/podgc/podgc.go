@@ -28,26 +28,26 @@ const (
 	// quarantine is the time for which a node must be missing before its pods
 	// are deleted.
 	quarantine = 40 * time.Second
-	// terminatedPodThreshold is the number of terminated pods that are kept
-	// (upstream's flag and default).
-	terminatedPodThreshold = 12500
-	allPods                = "pods"
+	// DefaultThreshold is upstream's default for the number of terminated pods that are kept.
+	DefaultThreshold = 12500
+	allPods          = "pods"
 )
 
 // Controller handles all pods in one reconcile.
 type Controller struct {
-	kit   component.Kit
-	pods  corelisters.PodLister
-	nodes corelisters.NodeLister
+	kit       component.Kit
+	pods      corelisters.PodLister
+	nodes     corelisters.NodeLister
+	threshold int
 
 	mu           sync.Mutex // guards the field below
 	missingNodes map[string]time.Time
 }
 
-// New takes its informers from kit.
-func New(kit component.Kit) (run.Controller, error) {
+// New takes its informers from kit. It keeps threshold terminated pods; all if that is not positive.
+func New(kit component.Kit, threshold int) (run.Controller, error) {
 	core := kit.Informers.Core().V1()
-	c := &Controller{kit: kit, pods: core.Pods().Lister(), nodes: core.Nodes().Lister()}
+	c := &Controller{kit: kit, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(), threshold: threshold}
 	c.resetState()
 	all := run.SingleKey(allPods)
 	return run.Controller{
@@ -106,7 +106,7 @@ func (c *Controller) reconcile(ctx context.Context, _ run.Key) (time.Duration, e
 			}
 		}
 	}
-	for _, p := range ExcessTerminated(all, terminatedPodThreshold) {
+	for _, p := range ExcessTerminated(all, c.threshold) {
 		if err := c.removePod(ctx, p, "", ""); err != nil {
 			return 0, err
 		}
@@ -177,7 +177,7 @@ func (c *Controller) removePod(ctx context.Context, p *corev1.Pod, reason, messa
 	return nil
 }
 
-// ExcessTerminated returns the oldest terminated pods beyond limit.
+// ExcessTerminated returns the oldest terminated pods beyond limit; none if that is not positive.
 func ExcessTerminated(all []*corev1.Pod, limit int) []*corev1.Pod {
 	var done []*corev1.Pod
 	for _, p := range all {
@@ -185,7 +185,7 @@ func ExcessTerminated(all []*corev1.Pod, limit int) []*corev1.Pod {
 			done = append(done, p)
 		}
 	}
-	if len(done) <= limit {
+	if limit <= 0 || len(done) <= limit {
 		return nil
 	}
 	slices.SortFunc(done, func(a, b *corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })

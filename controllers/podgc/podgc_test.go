@@ -38,7 +38,7 @@ func TestPodsOfAMissingNodeFailAndGoAfterQuarantine(t *testing.T) {
 			return false, nil, err
 		})
 		factory := informers.NewSharedInformerFactory(client, 0)
-		c, err := podgc.New(component.Kit{Client: client, Informers: factory})
+		c, err := podgc.New(component.Kit{Client: client, Informers: factory}, podgc.DefaultThreshold)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -35,9 +35,9 @@ import (
 )
 
 const (
-	// fullCountInterval is the time between full counts, which release
+	// DefaultFullCountInterval is the time between full counts, which release
 	// reservations whose object was never created.
-	fullCountInterval = 5 * time.Minute
+	DefaultFullCountInterval = 5 * time.Minute
 	// apiCountInterval is the time between counts of a quota on kinds without
 	// an informer.
 	apiCountInterval = 20 * time.Second
@@ -55,14 +55,16 @@ type Controller struct {
 	classes   resourcelisters.DeviceClassLister       // set with devices
 	informers map[string]cache.SharedIndexInformer    // by "resource.group"
 	schedule  countSchedule
+
+	fullCountInterval time.Duration
 }
 
 // New takes its informers from kit; serves tells which kinds the API serves.
-func New(kit component.Kit, md metadata.Interface, serves func(schema.GroupResource) bool) (run.Controller, error) {
+func New(kit component.Kit, md metadata.Interface, serves func(schema.GroupResource) bool, fullCountInterval time.Duration) (run.Controller, error) {
 	core := kit.Informers.Core().V1()
 	c := &Controller{
 		kit: kit, metadata: md, quotas: core.ResourceQuotas().Lister(), pods: core.Pods().Lister(), services: core.Services().Lister(),
-		informers: map[string]cache.SharedIndexInformer{}, schedule: countSchedule{keys: map[run.Key]countTimes{}},
+		informers: map[string]cache.SharedIndexInformer{}, schedule: countSchedule{keys: map[run.Key]countTimes{}}, fullCountInterval: fullCountInterval,
 	}
 	pods, services := core.Pods().Informer(), core.Services().Informer()
 	reads := []run.Source{
@@ -240,10 +242,10 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 func (c *Controller) recountInterval(q *corev1.ResourceQuota) time.Duration {
 	for _, name := range quota.Counted(q) {
 		if _, ok := c.informers[name]; !ok {
-			return apiCountInterval
+			return min(apiCountInterval, c.fullCountInterval)
 		}
 	}
-	return fullCountInterval
+	return c.fullCountInterval
 }
 
 // listObjects collects the objects that the quota may limit.

@@ -16,7 +16,7 @@ func TestFiguresFallOnlyWhenSomethingMayHaveGone(t *testing.T) {
 		d := countSchedule{keys: map[run.Key]countTimes{}}
 		step := func(rule string, want countMode, wantWait time.Duration) {
 			t.Helper()
-			if got, wait := d.beginCount(key, time.Now(), fullCountInterval); got != want || wait != wantWait {
+			if got, wait := d.beginCount(key, time.Now(), DefaultFullCountInterval); got != want || wait != wantWait {
 				t.Errorf("%s: got %d after %v, want %d after %v", rule, got, wait, want, wantWait)
 			}
 		}
@@ -31,7 +31,7 @@ func TestFiguresFallOnlyWhenSomethingMayHaveGone(t *testing.T) {
 		step("something went", countAll, 0)
 		time.Sleep(minCountInterval)
 		step("after it something came", countRaising, 0)
-		time.Sleep(fullCountInterval - minCountInterval)
+		time.Sleep(DefaultFullCountInterval - minCountInterval)
 		step("long ago", countAll, 0)
 		d.resetCounts()
 		step("another peer has led", countAll, 0)
