@@ -80,6 +80,7 @@ func run(m *testing.M) int {
 	if err := command("lab", "up", "--peers", fmt.Sprint(len(peers)), "--images", "../../build/images").Run(); err != nil {
 		fmt.Println("lab up:", err)
 		dump()
+		down() // the peers that have come up
 		return 1
 	}
 	defer down()
