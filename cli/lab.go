@@ -124,6 +124,7 @@ func newLabUp(c Config, f *labFlags) *cobra.Command {
 	cmd.Flags().IntVar(&m.Workers, "workers", 0, "how many workers beside them (default those that the lab has)")
 	cmd.Flags().StringVar((*string)(&m.Network.IPFamily), "ip-family", "", "addresses of a new lab's machines, pods and Services: ipv4 (default), ipv6 or dual")
 	cmd.Flags().StringVar(&m.Network.Overlay, "overlay", "", "the peers' --overlay in a new lab (default auto)")
+	cmd.Flags().StringToStringVar(&m.Settings, "set", nil, "flags of skein up for the machines that are added, as proxy-mode=ipvs,monitoring=false")
 	cmd.Flags().StringVar(&images, "images", "", "directory whose .tar files are imported as images on every peer")
 	cmd.Flags().BoolVar(&m.Internet, "internet", false, "let the peers pull images from wherever this machine can; pods have no way out all the same")
 	return cmd

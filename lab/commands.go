@@ -47,6 +47,9 @@ func writeConfig(p Peer) error {
 	if p.Overlay != "" {
 		flags["overlay"] = p.Overlay
 	}
+	for name, value := range p.Settings {
+		flags[name] = value
+	}
 	text, err := json.MarshalIndent(flags, "", "  ")
 	if err == nil {
 		err = atomicfile.Write(p.ConfigFile(), append(text, '\n'), 0o600)

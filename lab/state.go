@@ -41,6 +41,8 @@ type Peer struct {
 	Mute bool `json:"mute,omitempty"`
 	// Outside says that it was started with the lab's proxy to the world.
 	Outside bool `json:"outside,omitempty"`
+	// Settings are in its configuration file, beside the lab's own.
+	Settings map[string]string `json:"settings,omitempty"`
 }
 
 // StateDir returns the peer's directory for files that a reboot clears. It is beside the

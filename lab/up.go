@@ -26,6 +26,8 @@ type Mesh struct {
 	Internet bool
 	// Network is that of a new lab; one that exists keeps its own.
 	Network Network
+	// Settings are flags of `skein up` for the machines that are added, by their names.
+	Settings map[string]string
 }
 
 const maxPeers = 100
@@ -99,7 +101,7 @@ func (l *Lab) planPeers(ctx context.Context, s *state, m Mesh) error {
 		}
 	}
 	for i := 0; full < m.Peers; i++ {
-		added, err := l.planPeer(ctx, s, Peer{Name: "p" + strconv.Itoa(i+1), Address: s.IPFamily.peerAddress(i)}, i+1)
+		added, err := l.planPeer(ctx, s, Peer{Name: "p" + strconv.Itoa(i+1), Address: s.IPFamily.peerAddress(i), Settings: m.Settings}, i+1)
 		if err != nil {
 			return err
 		}
@@ -110,7 +112,7 @@ func (l *Lab) planPeers(ctx context.Context, s *state, m Mesh) error {
 		if err != nil {
 			return err
 		}
-		added, err := l.planPeer(ctx, s, Peer{Name: "w" + strconv.Itoa(i+1), Address: at, Worker: true}, maxPeers+i+1)
+		added, err := l.planPeer(ctx, s, Peer{Name: "w" + strconv.Itoa(i+1), Address: at, Worker: true, Settings: m.Settings}, maxPeers+i+1)
 		if err != nil {
 			return err
 		}
