@@ -41,7 +41,11 @@ func (l *Lab) ensureForwarder(ctx context.Context, s *state) error {
 	if err == nil && string(have) == want && len(pids) > 0 {
 		return nil
 	}
+	// Threads of the one before may have its ports until its cgroup can go.
 	if err := killAll(ctx, group); err != nil {
+		return err
+	}
+	if err := removeCgroup(ctx, group); err != nil {
 		return err
 	}
 	cmd := exec.Command(l.cfg.Forwarder[0], l.cfg.Forwarder[1:]...) //nolint:noctx // it outlives this command
