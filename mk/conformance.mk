@@ -15,7 +15,7 @@ CONFORMANCE_RUN  = cd tests/conformance && $(GO) run ./run -skein $(abspath $(SK
 	-images $(abspath $(CONFORMANCE)/images) -out $(abspath $(CONFORMANCE)) -procs $(PROCS) \
 	-focus '$(FOCUS)' -skip '$(SKIP)' $(if $(BEYOND),-beyond -labels '$(LABELS)') -commit $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown) $(CONFORMANCE_FLAGS)
 
-.PHONY: conformance conformance-loadbalancer conformance-sample conformance-suite conformance-images
+.PHONY: conformance conformance-ipvs conformance-loadbalancer conformance-sample conformance-suite conformance-images
 
 conformance: build conformance-suite conformance-images ## upstream's conformance tests [FOCUS=regex] [SKIP=regex] [PROCS=n]; BEYOND=1: the others [LABELS=filter]
 	$(CONFORMANCE_RUN)
@@ -28,6 +28,11 @@ conformance-loadbalancer: LABELS = /^Feature:LoadBalancer/
 conformance-loadbalancer: PROCS = 6
 conformance-loadbalancer: build conformance-suite conformance-images ## upstream's tests of load balancers, from a machine outside of the cluster [FOCUS=regex]
 	$(CONFORMANCE_RUN) -outside
+
+conformance-ipvs: FOCUS = sig-network
+conformance-ipvs: export SUITE = $(CONFORMANCE_RUN) -kubeconfig "$$KUBECONFIG"
+conformance-ipvs: build conformance-suite conformance-images ## upstream's conformance tests of the network with IPVS, on a lab in QEMU [FOCUS=regex]
+	$(GO) test -vet=off -count 1 -timeout 3h -tags vm -run TestConformanceWithIPVS -v ./tests/vm
 
 conformance-suite: $(addprefix $(CONFORMANCE_BIN)/,e2e.test ginkgo kubectl agnhost nnp regression-issue-74839 sample-apiserver etcd coredns mirror)
 

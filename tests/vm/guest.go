@@ -48,6 +48,30 @@ type Guest struct {
 	Console io.Writer        // gets all that the guest writes
 	Within  time.Duration    // the whole run; 0 means 10 minutes
 	Dir     string           // for the root file system's archive
+	// OwnTime has the guest's clock count instructions while it works, a nanosecond each. To itself it is
+	// then a machine of ordinary speed, with one processor, however slow the emulator is and however busy
+	// this machine: nothing in it times out for that.
+	OwnTime bool
+	// Keyboard is what steps read from /dev/console; nil: nothing.
+	Keyboard io.Reader
+	// Port of this machine's loopback leads to the same one at Address; 0: the guest has no network
+	// card. It needs the modules virtio_pci and virtio_net, and can open no connection itself.
+	Port int
+}
+
+// Address is that of a guest with a Port, which a step must give to eth0.
+const Address = "10.0.2.15/24"
+
+// kernelArguments are mostly about the emulator. On a busy machine the kernel would find that its timer
+// and its clock do not work; code is translated anew for each address that it is loaded at.
+const kernelArguments = "console=ttyS0 quiet panic=-1 mitigations=off random.trust_cpu=on no_timer_check tsc=reliable norandmaps init_on_alloc=0"
+
+// describeCard returns QEMU's words for the guest's network card.
+func (g *Guest) describeCard() string {
+	if g.Port == 0 {
+		return "none"
+	}
+	return fmt.Sprintf("user,model=virtio-net-pci,restrict=on,hostfwd=tcp:127.0.0.1:%[1]d-:%[1]d", g.Port)
 }
 
 // Run boots the guest and returns when it has powered off. The error tells
@@ -68,12 +92,15 @@ func (g *Guest) Run(ctx context.Context) error {
 	defer cancel()
 	var seen strings.Builder
 	cmd := exec.CommandContext(ctx, "qemu-system-x86_64",
-		"-accel", "tcg", "-M", "q35", "-cpu", "max", "-smp", "2", "-m", fmt.Sprint(g.Memory),
-		"-nographic", "-no-reboot", "-nodefaults", "-serial", "stdio", "-nic", "none",
-		"-kernel", g.Kernel.Image, "-initrd", archive,
-		// On a busy machine the kernel would find that its timer does not work.
-		"-append", "console=ttyS0 quiet panic=-1 mitigations=off random.trust_cpu=on no_timer_check")
-	cmd.Stdout = io.MultiWriter(g.Console, &seen)
+		"-accel", "tcg", "-M", "q35", "-cpu", "max", "-m", fmt.Sprint(g.Memory),
+		"-nographic", "-no-reboot", "-nodefaults", "-serial", "stdio", "-nic", g.describeCard(),
+		"-kernel", g.Kernel.Image, "-initrd", archive, "-append", kernelArguments)
+	if g.OwnTime {
+		cmd.Args = append(cmd.Args, "-smp", "1", "-icount", "shift=0")
+	} else {
+		cmd.Args = append(cmd.Args, "-smp", "2")
+	}
+	cmd.Stdin, cmd.Stdout = g.Keyboard, io.MultiWriter(g.Console, &seen)
 	cmd.Stderr = cmd.Stdout
 	err := cmd.Run()
 	switch {

@@ -4,8 +4,8 @@
 // its own making: the tier for what this machine's kernel cannot show, cgroup
 // v2 above all.
 //
-// Its invariant: a guest has no disk and no network card, so nothing it does
-// reaches the machine but its console.
+// Its invariant: a guest has no disk and no way out, so nothing it does
+// reaches the machine but its console and its replies at [Guest.Port].
 package vm
 
 import (
