@@ -107,7 +107,7 @@ func (l *launch) run(ctx context.Context) error {
 
 func (l *launch) sayReady(after time.Duration) {
 	at := ""
-	if now, err := daemon.FindPeer(l.peer.DataDir); err == nil && len(now.Addresses) > 0 { // it may have moved
+	if now, err := daemon.FindPeer(l.peer.DataDir); err == nil && len(now.Addresses) > 0 && !now.IsBehindNAT() { // it may have moved
 		at = fmt.Sprintf("; others reach it at %s, port %d", now.Addresses[0], now.Port)
 	}
 	l.printStep("peer %s is Ready after %.1f s%s; kubeconfig: %s", l.peer.Name, after.Seconds(), at, l.peer.Kubeconfig)

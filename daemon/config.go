@@ -30,6 +30,7 @@ type Config struct {
 	Addresses       []netip.Addr     // the addresses peers dial; found if empty
 	foundAddresses  bool             // they were
 	worker          bool             // it has no replica: its record says so
+	behindNAT       bool             // likewise
 	given           []string         // of FirstPeerOnly, what the configuration file names
 	Seeds           []netip.AddrPort // where peers may be that are not found where they were
 	DNSClients      []netip.Prefix   // machines outside of the cluster that may ask this one for its names

@@ -110,6 +110,8 @@ type record struct {
 	First bool `json:"first,omitempty"`
 	// Worker says that this machine has no replica and no keys of the mesh.
 	Worker bool `json:"worker,omitempty"`
+	// BehindNAT says that this worker goes by its address in the tunnel.
+	BehindNAT bool `json:"behindNAT,omitempty"`
 	// Addresses are those that the peer last went by, if it found them itself.
 	Addresses []netip.Addr   `json:"addresses,omitempty"`
 	Settings  settings       `json:"settings"`

@@ -364,6 +364,7 @@ func (f *fullPeers) applyReportLocked(ctx context.Context, report []presence.Pee
 		if len(p.PodCIDRs) > 0 {
 			hosts = append(hosts, network.Peer{
 				Name: p.Name, Worker: p.Worker, Addresses: p.Addresses, PodCIDRs: p.PodCIDRs, MTU: int(p.Uplink.MTU), WireGuardKey: p.Uplink.WireGuardKey,
+				Lost: !p.Worker && (p.State == member.Dead || p.State == member.Left),
 			})
 		}
 		if !p.Worker {

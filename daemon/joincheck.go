@@ -29,31 +29,47 @@ func (s *joinServer) checkJoiner(ctx context.Context, req identity.JoinRequest, 
 	if n := s.countEnoughFull(known.Items); n > 0 && req.MayBeWorker && !isFull {
 		return &identity.JoinCheck{EnoughFullPeers: n}, nil
 	}
-	if _, err := s.checkAdmission(ctx, req, token, from, known.Items); err != nil {
+	by, err := s.checkAdmission(ctx, req, token, from, known.Items)
+	if err != nil {
 		return nil, err
 	}
+	advice, err := s.checkWayBack(ctx, req, by)
+	if err != nil {
+		return nil, err
+	}
+	reply := &identity.JoinCheck{Time: time.Now(), Peers: s.listLiving(known.Items), Settings: s.settings.encode(), Advice: advice}
+	reply.Settings[setting.VIP] = setting.Find(s.store.Local(), setting.VIP)
+	return reply, nil
+}
+
+// checkWayBack refuses a joiner that this peer does not reach where it must, and returns advice on the rest.
+func (s *joinServer) checkWayBack(ctx context.Context, req identity.JoinRequest, by identity.Joiner) (advice []string, _ error) {
 	if n := len(req.Callback.TCP) + len(req.Callback.UDP); n > maxCalls {
 		return nil, &refusal{code: http.StatusBadRequest, message: fmt.Sprintf("join request names %d ports, more than a peer has", n)}
+	}
+	if by.Worker && isTranslated(req, by.From) {
+		return []string{fmt.Sprintf("%s is at %s and comes from %s: it is behind NAT, and the others reach it through WireGuard alone", req.Name, req.Addresses[0], by.From)}, nil
 	}
 	closed, stranger := callJoiner(ctx, req)
 	needed, missed := splitClosed(req, closed, !req.APIOnly && needsTunnel(s.settings.Overlay, req.Addresses[0]))
 	if err := judgeCallback(req, needed, stranger); err != nil {
+		if !stranger && isTranslated(req, by.From) && len(closed) == len(req.Callback.TCP)+len(req.Callback.UDP) {
+			return nil, refuseFullBehindNAT(req, by.From)
+		}
 		return nil, &refusal{code: http.StatusPreconditionFailed, message: fmt.Sprintf("%s says: %v", s.self, err)}
 	}
-	reply := &identity.JoinCheck{Time: time.Now(), Peers: s.listLiving(known.Items), Settings: s.settings.encode()}
-	reply.Settings[setting.VIP] = setting.Find(s.store.Local(), setting.VIP)
 	if len(missed) > 0 {
-		reply.Advice = append(reply.Advice, fmt.Sprintf("%s does not reach %s at %s; open it in its firewall: until then the mesh sees a failure later",
+		advice = append(advice, fmt.Sprintf("%s does not reach %s at %s; open it in its firewall: until then the mesh sees a failure later",
 			s.self, req.Name, strings.Join(missed, ", ")))
 	}
 	if port := strconv.Itoa(network.VXLANPort) + "/udp"; slices.Contains(closed, port) && s.settings.Overlay != string(network.OverlayNever) {
-		reply.Advice = append(reply.Advice, fmt.Sprintf("%s does not reach %s at %s; open it in its firewall: pods may need the tunnel there",
+		advice = append(advice, fmt.Sprintf("%s does not reach %s at %s; open it in its firewall: pods may need the tunnel there",
 			s.self, req.Name, port))
 	}
-	return reply, nil
+	return advice, nil
 }
 
-// listLiving returns the peers that answer, with their current addresses.
+// listLiving returns the peers that answer and that a joiner can call, with their current addresses.
 func (s *joinServer) listLiving(known []v1alpha1.Peer) []identity.PeerAddress {
 	seen := map[string]member.Peer{}
 	for _, m := range s.members.Peers() {
@@ -61,7 +77,7 @@ func (s *joinServer) listLiving(known []v1alpha1.Peer) []identity.PeerAddress {
 	}
 	var out []identity.PeerAddress
 	for _, p := range known {
-		if m, ok := seen[p.Name]; ok && m.State == member.Alive && len(p.Spec.Addresses) > 0 {
+		if m, ok := seen[p.Name]; ok && m.State == member.Alive && len(p.Spec.Addresses) > 0 && !isBehindNAT(&p) {
 			at := addressOf(p)
 			at.Address = dialAddress(&p, m)
 			out = append(out, at)

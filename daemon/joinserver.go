@@ -174,11 +174,14 @@ func (s *joinServer) checkAdmission(ctx context.Context, req identity.JoinReques
 			hint:    "install the version that `skein status` shows there",
 		}
 	}
-	if err := checkClass(req, record.Worker, s.countEnoughFull(known) > 0, by.From); err != nil {
+	if err := checkClass(req, record.Worker, s.countEnoughFull(known) > 0); err != nil {
 		return by, err
 	}
 	if err := errors.Join(checkJoinRequest(req), s.settings.checkReach(req.Addresses, by.From)); err != nil {
 		return by, &refusal{code: http.StatusBadRequest, message: err.Error()}
+	}
+	if err := s.settings.checkNAT(req, by, known); err != nil {
+		return by, err
 	}
 	if witness, _ := readWitness(s.store.Local(), s.keyring.Load().Cluster); witness.Name == req.Name {
 		return by, &refusal{

@@ -81,7 +81,7 @@ func (n *node) makeRecorder(ctx context.Context, kits *kits, c monitor.Config) (
 		return fmt.Errorf("make client for monitors: %w", err)
 	}
 	c.Dir, c.DataDir, c.Retention, c.MaxSeries = filepath.Join(n.DataDir, metricsDir), n.DataDir, n.History.MetricsRetention, n.History.MaxSeries
-	c.Parts.Address, c.Parts.ProxyPort, c.Parts.DNSPort = n.Addresses[0], proxy.MetricsPort, apiserver.DNSMetricsPort
+	c.Parts.Address, c.Parts.ProxyPort, c.Parts.DNSPort = n.listNodeAddresses()[0], proxy.MetricsPort, apiserver.DNSMetricsPort
 	c.Parts.Kubelet = monitor.Served{Handler: http.HandlerFunc(n.kubelet.ServeMetrics), Port: n.NodePort}
 	if n.recorder, err = monitor.NewRecorder(c); err != nil {
 		return err

@@ -214,7 +214,7 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 	c := kubelet.Config{
 		AllowStart: n.fencing.AllowStart,
 		Settings:   given,
-		Kit:        kit, NodeIPs: n.Addresses, CRIEndpoint: n.engine.Endpoint(),
+		Kit:        kit, NodeIPs: n.listNodeAddresses(), CRIEndpoint: n.engine.Endpoint(),
 		RootDir: n.agentDirs.kubelet, LogDir: n.agentDirs.logs, LogLinksDir: n.agentDirs.links, KeepLogs: n.keepLogs,
 		CgroupRoot: n.CgroupParent, ClusterDNS: n.record.Settings.dnsAddresses(), ClusterDomain: n.ClusterDomain,
 		PodCIDRs: n.record.PodCIDRs, Listen: net.JoinHostPort("", strconv.Itoa(n.NodePort)),
@@ -239,6 +239,9 @@ func (n *node) topologyLabels() map[string]string {
 		if value != "" {
 			labels[label] = value
 		}
+	}
+	if n.record.BehindNAT {
+		labels[corev1.LabelNodeExcludeBalancers] = "behind-nat" // no client outside reaches its address
 	}
 	return labels
 }

@@ -72,6 +72,7 @@ func FindPeer(dataDir string) (Config, error) {
 	if len(c.Addresses) == 0 {
 		c.Addresses, c.foundAddresses = r.Addresses, true
 	}
+	c.behindNAT = r.BehindNAT
 	return c, nil
 }
 

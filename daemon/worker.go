@@ -65,6 +65,7 @@ func runWorker(ctx context.Context, c Config, r *record, version string, log *sl
 		node:  node{Config: c, record: r, version: version, log: log, troubles: newTroubles(), failures: newFailures(c.StateDir)},
 		certs: certs,
 	}
+	certs.address = w.listNodeAddresses()[0]
 	if err := w.writeIncarnation(certs.keys().Cluster.Incarnation); err != nil {
 		return err
 	}

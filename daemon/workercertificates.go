@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -22,6 +23,7 @@ import (
 // enough for that as long as the worker is on record.
 type workerCertificates struct {
 	config  Config
+	address netip.Addr // by which the machine goes
 	log     *slog.Logger
 	wanted  chan string // the hash of the mesh's authorities, if the worker has others
 	current atomic.Pointer[loadedCertificates]
@@ -129,7 +131,7 @@ func (c *workerCertificates) isDue() bool {
 
 // namesMachine reports whether the server's certificate is for this machine's address.
 func (c *workerCertificates) namesMachine() bool {
-	return c.current.Load().server.Leaf.VerifyHostname(c.config.Addresses[0].String()) == nil
+	return c.current.Load().server.Leaf.VerifyHostname(c.address.String()) == nil
 }
 
 const (

@@ -15,12 +15,11 @@ import (
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/network"
 )
 
-// checkClass refuses a joiner that asks for more than its token gives, and a worker that
-// does not come from the address it names: its certificate is good for no other.
-func checkClass(req identity.JoinRequest, workerToken, hasEnoughFull bool, from string) error {
-	at, _ := netip.ParseAddr(from)
+// checkClass refuses a joiner that asks for more than its token gives, and a worker without an engine.
+func checkClass(req identity.JoinRequest, workerToken, hasEnoughFull bool) error {
 	switch worker := identity.IsWorkerRequest(req.Requests); {
 	case workerToken && !worker:
 		return &refusal{code: http.StatusForbidden, message: "the token admits workers only", hint: "`skein token create` makes one for a full peer"}
@@ -28,11 +27,6 @@ func checkClass(req identity.JoinRequest, workerToken, hasEnoughFull bool, from 
 		return &refusal{code: http.StatusForbidden, message: "the token is not a worker's", hint: "`skein token create --worker` makes one"}
 	case worker && req.APIOnly:
 		return &refusal{code: http.StatusBadRequest, message: "a worker runs pods: without an engine it has nothing to do"}
-	case worker && !slices.Contains(req.Addresses, at.Unmap()):
-		return &refusal{
-			code: http.StatusBadRequest, message: fmt.Sprintf("the worker names the address %s and comes from %s", req.Addresses, from),
-			hint: "name that one with --address; a worker cannot be behind NAT",
-		}
 	}
 	return nil
 }
@@ -83,7 +77,7 @@ func (s *joinServer) checkWorkerIdentity(ctx context.Context, req identity.JoinR
 	return s.checkAddresses(req, known)
 }
 
-// sourceOf returns the one address that a worker goes by: the one that it comes from.
+// sourceOf returns the address that a joiner comes from.
 func sourceOf(by identity.Joiner) []netip.Addr {
 	at, _ := netip.ParseAddr(by.From) // the server's own word
 	return []netip.Addr{at.Unmap()}
@@ -91,11 +85,19 @@ func sourceOf(by identity.Joiner) []netip.Addr {
 
 // admitWorker is the rest of admitJoiner for a worker, which gets certificates and no key.
 func (s *joinServer) admitWorker(ctx context.Context, req identity.JoinRequest, by identity.Joiner, token string, known []v1alpha1.Peer) (*identity.JoinReply, error) {
-	bundle, err := s.signWorker(req.Name, req.ServerID, by.From, req.Requests[identity.UseWorker])
+	at := sourceOf(by)[0]
+	if isTranslated(req, by.From) {
+		ranges, err := claimPodCIDRs(ctx, s.store, s.settings.ClusterCIDRs, req.Name) // recordJoiner gets the same
+		if err != nil {
+			return nil, err
+		}
+		at = network.AddressBehindNAT(ranges)
+	}
+	bundle, err := s.signWorker(req.Name, req.ServerID, at, req.Requests[identity.UseWorker])
 	if err != nil {
 		return nil, err
 	}
-	req.Addresses, req.Declines = sourceOf(by), role.All()
+	req.Addresses, req.Declines = []netip.Addr{at}, role.All()
 	peer, err := s.recordJoiner(ctx, req, by, known)
 	if err != nil {
 		return nil, err
@@ -123,7 +125,12 @@ func (r *record) storeWorker(c Config, b identity.WorkerBundle, keys map[identit
 	if r.PodCIDRs, err = parsePrefixes(b.Settings[podCIDRSetting]); err != nil {
 		return err
 	}
+	leaf, err := w.Pairs[identity.UseWorkerServer].Leaf()
+	if err != nil {
+		return err
+	}
 	r.Worker, r.Seeds = true, b.Peers
+	r.BehindNAT = leaf.VerifyHostname(network.AddressBehindNAT(r.PodCIDRs).String()) == nil // the mesh has decided that
 	r.Settings.overrideFlags(&c)
 	if err := writeWorkerKubeconfig(c, w); err != nil {
 		return err

@@ -97,7 +97,7 @@ func TestATokenAdmitsWhatItWasMadeFor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.signWorker(worker.Name, worker.ServerID, "10.96.0.1", worker.Requests[identity.UseWorker]); err == nil {
+	if _, err := s.signWorker(worker.Name, worker.ServerID, netip.MustParseAddr("10.96.0.1"), worker.Requests[identity.UseWorker]); err == nil {
 		t.Error("one that comes from the address of the API's Service gets a certificate for it")
 	}
 	if err := s.peers.Delete(t.Context(), "worker", metav1.DeleteOptions{}); err != nil {

@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -181,8 +180,7 @@ func (s *workerServer) connectWorker(w http.ResponseWriter, r *http.Request, wor
 		_ = conn.Close()
 		return
 	}
-	at, _ := netip.ParseAddrPort(r.RemoteAddr) // the server's own word
-	s.runSession(r.Context(), presence.NewSession(conn, maxHello), worker, at.Addr().Unmap())
+	s.runSession(r.Context(), presence.NewSession(conn, maxHello), worker, chooseWorkerAddress(worker, r.RemoteAddr))
 }
 
 // maxHello bounds what a worker may say at a time.
@@ -417,7 +415,7 @@ func (s *workerServer) Run(ctx context.Context) error {
 }
 
 // renewWorker signs new certificates around the worker's key, for the address that it
-// speaks from.
+// goes by.
 func (s *workerServer) renewWorker(w http.ResponseWriter, r *http.Request, worker *v1alpha1.Peer) (*identity.WorkerBundle, error) {
 	var req workerRequest
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxJoinRequest)).Decode(&req); err != nil {
@@ -427,21 +425,16 @@ func (s *workerServer) renewWorker(w http.ResponseWriter, r *http.Request, worke
 	if is, err := identity.RequestFingerprint(requests); err != nil || is != worker.Spec.Fingerprint {
 		return nil, &refusal{code: http.StatusBadRequest, message: "the request is not made with the worker's key"}
 	}
-	from, _, _ := net.SplitHostPort(r.RemoteAddr)
-	return s.signWorker(member.Name(worker.Name), member.ServerID(worker.Spec.ServerID), from, req.Request)
+	return s.signWorker(member.Name(worker.Name), member.ServerID(worker.Spec.ServerID), chooseWorkerAddress(worker, r.RemoteAddr), req.Request)
 }
 
 // signWorker makes the certificates of a worker. They name the one address that is proven to
 // be its own: with another it could pass for a server of somebody else.
-func (s *joinServer) signWorker(name member.Name, id member.ServerID, from string, request []byte) (*identity.WorkerBundle, error) {
-	at, err := netip.ParseAddr(from)
-	if err != nil {
-		return nil, fmt.Errorf("read the worker's address: %w", err)
-	}
-	if slices.ContainsFunc(s.settings.ServiceCIDRs, func(r netip.Prefix) bool { return r.Contains(at.Unmap()) }) {
+func (s *joinServer) signWorker(name member.Name, id member.ServerID, at netip.Addr, request []byte) (*identity.WorkerBundle, error) {
+	if slices.ContainsFunc(s.settings.ServiceCIDRs, func(r netip.Prefix) bool { return r.Contains(at) }) {
 		return nil, &refusal{code: http.StatusForbidden, message: fmt.Sprintf("worker %s comes from %s, which is an address of Services", name, at)}
 	}
-	b, err := s.keyring.Load().SignWorker(identity.Machine{Name: name, ServerID: id, Addresses: []netip.Addr{at.Unmap()}}, request, time.Now())
+	b, err := s.keyring.Load().SignWorker(identity.Machine{Name: name, ServerID: id, Addresses: []netip.Addr{at}}, request, time.Now())
 	if err != nil {
 		return nil, &refusal{code: http.StatusBadRequest, message: err.Error()}
 	}

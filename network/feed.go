@@ -13,6 +13,8 @@ type Peer struct {
 	Name member.Name
 	// Worker says that it is no full peer.
 	Worker bool
+	// Lost says that it is dead or has left. Only machines behind NAT need to be told.
+	Lost bool
 	// Addresses of the machine, the preferred one first.
 	Addresses []netip.Addr
 	// PodCIDRs are the ranges of the peer's pods.
@@ -56,7 +58,7 @@ func (f *Feed) Set(peers []Peer) {
 }
 
 func samePeer(a, b Peer) bool {
-	return a.Name == b.Name && a.Worker == b.Worker && a.MTU == b.MTU && a.WireGuardKey == b.WireGuardKey &&
+	return a.Name == b.Name && a.Worker == b.Worker && a.Lost == b.Lost && a.MTU == b.MTU && a.WireGuardKey == b.WireGuardKey &&
 		slices.Equal(a.Addresses, b.Addresses) && slices.Equal(a.PodCIDRs, b.PodCIDRs)
 }
 

@@ -75,6 +75,7 @@ type plan struct {
 
 	encrypted      bool // the tunnel is WireGuard
 	wireGuardPeers []wireGuardPeer
+	relayed        []netip.Prefix // of others behind NAT, if this machine is too
 }
 
 // facts are what a plan is made from.
@@ -118,6 +119,7 @@ func makePlan(f facts) plan {
 			p.addPeer(peer, f)
 		}
 	}
+	p.addRelayed(f.peers)
 	return p
 }
 
@@ -125,7 +127,7 @@ func makePlan(f facts) plan {
 func (p *plan) addPeer(peer Peer, f facts) {
 	first := len(p.routes)
 	if p.encrypted {
-		p.addWireGuardPeer(peer)
+		p.addWireGuardPeer(peer, f.own)
 	} else {
 		for _, c := range peer.PodCIDRs {
 			p.addRange(c.Masked(), peer, f)

@@ -16,26 +16,43 @@ const keepalive = 25 * time.Second
 // wireGuardPeer is another peer in the WireGuard device.
 type wireGuardPeer struct {
 	key      wgtypes.Key
-	endpoint netip.AddrPort // as on record
+	endpoint netip.AddrPort // as on record; none: it is behind NAT
 	ranges   []netip.Prefix // are sent to it, and may come from it alone
 }
 
 // addWireGuardPeer adds another peer and the routes to its pods. One that has no valid key
 // yet, or that of an earlier one, gets neither: its pods are unreachable.
-func (p *plan) addWireGuardPeer(peer Peer) {
+func (p *plan) addWireGuardPeer(peer Peer, own []netip.Addr) {
 	key, err := wgtypes.ParseKey(peer.WireGuardKey)
 	if err != nil || slices.ContainsFunc(p.wireGuardPeers, func(o wireGuardPeer) bool { return o.key == key }) {
 		return
 	}
-	common := slices.IndexFunc(peer.Addresses, func(a netip.Addr) bool { return findAddress(p.self, a.Is4()).IsValid() })
-	w := wireGuardPeer{key: key, endpoint: netip.AddrPortFrom(peer.Addresses[max(common, 0)], WireGuardPort)}
+	w := wireGuardPeer{key: key}
 	for _, c := range peer.PodCIDRs {
 		w.ranges = append(w.ranges, c.Masked())
 		if src := tunnelAddress(p.self, c.Addr().Is4()); src.IsValid() {
 			p.routes = append(p.routes, route{dst: c.Masked(), overlay: true, src: src})
 		}
 	}
+	switch {
+	case !peer.IsBehindNAT():
+		common := slices.IndexFunc(peer.Addresses, func(a netip.Addr) bool { return findAddress(Peer{Addresses: own}, a.Is4()).IsValid() })
+		w.endpoint = netip.AddrPortFrom(peer.Addresses[max(common, 0)], WireGuardPort)
+	case p.self.IsBehindNAT(): // neither can call the other
+		p.relayed = append(p.relayed, w.ranges...)
+		return
+	}
 	p.wireGuardPeers = append(p.wireGuardPeers, w)
+}
+
+// addRelayed has the packets for the relayed ranges sent to a full peer, which forwards them.
+func (p *plan) addRelayed(peers []Peer) {
+	relay, found := findRelay(peers)
+	for i, w := range p.wireGuardPeers {
+		if found && w.key.String() == relay.WireGuardKey {
+			p.wireGuardPeers[i].ranges = append(w.ranges, p.relayed...)
+		}
+	}
 }
 
 // diffWireGuardPeers returns the changes that make have into want. It is pure.
@@ -53,7 +70,7 @@ func diffWireGuardPeers(have []wgtypes.Peer, want []wireGuardPeer, written map[w
 		h := unwanted[w.key]
 		delete(unwanted, w.key)
 		c := wgtypes.PeerConfig{PublicKey: w.key, PersistentKeepaliveInterval: new(keepalive)}
-		if h.Endpoint == nil || written[w.key] != w.endpoint {
+		if w.endpoint.IsValid() && (h.Endpoint == nil || written[w.key] != w.endpoint) {
 			c.Endpoint = net.UDPAddrFromAddrPort(w.endpoint)
 		}
 		if c.ReplaceAllowedIPs = !sameRanges(h.AllowedIPs, w.ranges); c.ReplaceAllowedIPs {
