@@ -27,6 +27,7 @@ include mk/storage.mk
 include mk/dra.mk
 include mk/autoscaling.mk
 include mk/gateway.mk
+include mk/flannel.mk
 include mk/dashboard.mk
 
 build: deps programs ## build bin/skein with its programs
@@ -69,7 +70,7 @@ sim: ## SEEDS=500 histories of simulated meshes under faults
 chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED=n has the same ones again
 	$(AS_BUILT) $(GO) run ./tests/chaos -minutes $(or $(MINUTES),30) $(if $(SEED),-seed $(SEED))
 
-nightly: test-vm clients ecosystem gateway conformance conformance-loadbalancer conformance-storage conformance-dra chaos browser browser-large ## what is too long for CI: run it before a release
+nightly: test-vm clients ecosystem gateway flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage conformance-dra chaos browser browser-large ## what is too long for CI: run it before a release
 	NIGHTLY=1 $(GOTEST) -run TestLargeMesh ./gossip
 	NIGHTLY=1 $(GOTEST) -timeout 10m -count 1 -run TestAHumanWhoIsWrong ./tests/e2e # it shows that the test of fencing would see two writers
 	$(AS_BUILT) $(GO) run ./tests/chaos -unfenced # and so would chaos

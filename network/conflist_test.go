@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/network"
 	"skein.dev/skein/network/cni"
@@ -110,6 +112,12 @@ func TestAnotherNetworkHasThePodsAloneWhileItsConfigurationIsThere(t *testing.T)
 	if now := a.listTables(t); len(now) != len(ours) {
 		t.Errorf("tables %v while a pod of ours runs, want %v", now, ours)
 	}
+	theirs := &netlink.Route{Dst: &net.IPNet{IP: net.IPv4(10, 244, 2, 0), Mask: net.CIDRMask(24, 32)}, Type: unix.RTN_BLACKHOLE}
+	a.Do(t, func() error { return netlink.RouteReplace(theirs) })
+	if err := a.net.Reconcile(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	a.Do(t, func() error { return netlink.RouteDel(theirs) }) // fails if ours has taken its place
 	a.Do(t, func() error { return netlink.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "skp0"}}) })
 	eventually(t, "with the last pod all of ours goes", func() error {
 		_, err := os.Stat(conflistPath(c))

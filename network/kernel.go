@@ -258,6 +258,7 @@ func (k *kernel) syncRoutes(p plan, overlay int, mayDelete bool) error {
 		want[r.dst] = r.toNetlink(overlay)
 	}
 	var errs []error
+	outdated := map[netip.Prefix]bool{}
 	for _, h := range have {
 		dst, ok := prefixOf(h.Dst)
 		w, wanted := want[dst]
@@ -265,7 +266,9 @@ func (k *kernel) syncRoutes(p plan, overlay int, mayDelete bool) error {
 		case !ok:
 		case wanted && sameRoute(h, w):
 			delete(want, dst)
-		case !wanted && mayDelete:
+		case wanted:
+			outdated[dst] = true
+		case mayDelete:
 			if err := k.nl.RouteDel(&h); err != nil && !errors.Is(err, unix.ESRCH) {
 				errs = append(errs, fmt.Errorf("delete route to %s: %w", dst, err))
 			}
@@ -276,7 +279,11 @@ func (k *kernel) syncRoutes(p plan, overlay int, mayDelete bool) error {
 		if !missing || r.overlay && overlay == 0 {
 			continue
 		}
-		if err := k.nl.RouteReplace(&w); err != nil {
+		write := k.nl.RouteReplace
+		if p.yielding && !outdated[r.dst] {
+			write = k.nl.RouteAdd
+		}
+		if err := write(&w); err != nil && !errors.Is(err, unix.EEXIST) {
 			errs = append(errs, fmt.Errorf("add route to %s: %w", r.dst, err))
 		}
 	}

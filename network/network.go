@@ -231,6 +231,7 @@ func (n *Network) Reconcile(ctx context.Context) error {
 		if len(pods) == 0 {
 			p, mayDelete = plan{}, true // that does not depend on the list
 		}
+		p.yieldRoutes()
 	}
 	if len(p.unrouted) > 0 && !slices.Equal(p.unrouted, n.unrouted) {
 		n.log.WarnContext(ctx, "no route leads to pods of some peers: they or this one have no address of the tunnel's family",

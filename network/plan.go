@@ -73,6 +73,8 @@ type plan struct {
 	podCIDRs []netip.Prefix // of the whole cluster: not masqueraded between each other
 	unrouted []member.Name  // peers to some of whose pods no route leads, though one should
 
+	yielding bool // another network connects new pods: its routes count, ours only fill the gaps
+
 	encrypted      bool // the tunnel is WireGuard
 	wireGuardPeers []wireGuardPeer
 	relayed        []netip.Prefix // of others behind NAT, if this machine is too
@@ -121,6 +123,13 @@ func makePlan(f facts) plan {
 	}
 	p.addRelayed(f.peers)
 	return p
+}
+
+// yieldRoutes makes room for another network's. That may write a route only once, as Flannel does: had ours
+// taken its place, there would be none when ours goes. Its pods may also be in this machine's own range.
+func (p *plan) yieldRoutes() {
+	p.yielding = true
+	p.routes = slices.DeleteFunc(p.routes, func(r route) bool { return r.reject && slices.Contains(p.self.PodCIDRs, r.dst) })
 }
 
 // addPeer adds the ways to the pods of another peer.
