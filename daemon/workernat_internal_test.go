@@ -1,11 +1,10 @@
 package daemon
 
 import (
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"net/http"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -32,7 +31,8 @@ func TestWorkersBehindOneNATGoByTheirAddressesInTheTunnel(t *testing.T) {
 	}
 	for i, name := range []member.Name{"w1", "w2"} {
 		keys, asFull := joinRequests(t, name)
-		asWorker, err := identity.Requests(name, map[identity.Use][]byte{identity.UseWorker: keys[identity.UsePeer]})
+		key := map[identity.Use][]byte{identity.UseWorker: keys[identity.UsePeer]}
+		asWorker, err := identity.Requests(name, key)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,14 +46,21 @@ func TestWorkersBehindOneNATGoByTheirAddressesInTheTunnel(t *testing.T) {
 		if err := json.Unmarshal([]byte(said), &reply); err != nil || code != http.StatusOK {
 			t.Fatalf("with WireGuard: %d %s", code, said)
 		}
-		record := s.joined(t)[i]
-		want := netip.MustParsePrefix(record.Spec.PodCIDRs[0]).Addr().Next()
-		if !slices.Equal(record.Spec.Addresses, []string{want.String()}) || chooseWorkerAddress(&record, "203.0.113.1:1") != want {
-			t.Errorf("%s is on record at %v, want %s wherever it comes from", name, record.Spec.Addresses, want)
+		peer := s.joined(t)[i]
+		want := netip.MustParsePrefix(peer.Spec.PodCIDRs[0]).Addr().Next()
+		if !slices.Equal(peer.Spec.Addresses, []string{want.String()}) || chooseWorkerAddress(&peer, "203.0.113.1:1") != want {
+			t.Errorf("%s is on record at %v, want %s wherever it comes from", name, peer.Spec.Addresses, want)
 		}
-		block, _ := pem.Decode(reply.Worker.Certificates[identity.UseWorkerServer])
-		if leaf, err := x509.ParseCertificate(block.Bytes); err != nil || len(leaf.IPAddresses) != 1 || leaf.VerifyHostname(want.String()) != nil {
-			t.Errorf("the certificate of %s is not for %s alone (%v)", name, want, err)
+		n := node{Config: DefaultConfig(), record: &record{Name: name}}
+		n.DataDir, n.Kubeconfig = t.TempDir(), filepath.Join(t.TempDir(), "kubeconfig")
+		if err := n.record.storeWorker(n.Config, *reply.Worker, key); err != nil {
+			t.Fatal(err)
+		}
+		if n.record, err = loadRecord(n.DataDir); err != nil {
+			t.Fatal(err)
+		}
+		if got := n.listNodeAddresses(); !slices.Equal(got, []netip.Addr{want}) {
+			t.Errorf("the Node of %s has the addresses %v, want %s", name, got, want)
 		}
 		if code, said := join(name, asFull, &identity.Callback{}); !strings.Contains(said, "a full peer cannot be behind NAT") {
 			t.Errorf("promoted: %d %s", code, said)
