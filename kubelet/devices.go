@@ -34,7 +34,8 @@ func newPodDevices(k *Kubelet) (*podDevices, error) {
 		return nil, err
 	}
 	claims, err := dra.New(dra.Config{
-		NodeName: k.cfg.NodeName, RootDir: k.cfg.RootDir, Client: k.cfg.Kit.Client, Changed: k.workers.syncPodsWithDevices, Log: k.log,
+		NodeName: k.cfg.NodeName, RootDir: k.cfg.RootDir, Client: k.cfg.Kit.Client, Log: k.log,
+		Changed: k.workers.syncPodsWithDevices, HealthChanged: k.workers.syncDeviceHealth,
 	})
 	if err != nil {
 		return nil, err
@@ -150,6 +151,13 @@ func (p *podWorkers) syncPodsWithDevices() {
 		if w.orphan || mayUseDevices(w.currentPod()) {
 			w.requestVolumeRefresh() // it also ends the back-offs
 		}
+	}
+}
+
+// syncDeviceHealth has the pods that have claims compute their status anew.
+func (p *podWorkers) syncDeviceHealth() {
+	for _, uid := range p.k.devices.claims.ListPods() {
+		p.syncPodByUID(uid)
 	}
 }
 

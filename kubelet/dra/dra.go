@@ -26,10 +26,12 @@ type Config struct {
 	RootDir string
 	// Client acts as the node.
 	Client kubernetes.Interface
-	// Changed is called when a driver has come, a claim was unprepared or a device's health has
-	// changed. It must not block.
+	// Changed is called when a driver has come or a claim was unprepared: what has failed may
+	// succeed now. It must not block.
 	Changed func()
-	Log     *slog.Logger
+	// HealthChanged is called when a report on a device is news, or has expired. It must not block.
+	HealthChanged func()
+	Log           *slog.Logger
 }
 
 // Drivers are the DRA drivers on the node with the claims that they have prepared. Its
@@ -50,8 +52,8 @@ type Drivers struct {
 
 // New checks the configuration.
 func New(cfg Config) (*Drivers, error) {
-	if cfg.NodeName == "" || cfg.RootDir == "" || cfg.Client == nil || cfg.Changed == nil || cfg.Log == nil {
-		return nil, errors.New("dra: node, directory, client, callback and log are required")
+	if cfg.NodeName == "" || cfg.RootDir == "" || cfg.Client == nil || cfg.Changed == nil || cfg.HealthChanged == nil || cfg.Log == nil {
+		return nil, errors.New("dra: node, directory, client, callbacks and log are required")
 	}
 	return &Drivers{
 		cfg: cfg, state: statefile.New[checkpoint](filepath.Join(cfg.RootDir, "claims.json")), connections: make(chan struct{}, 1),

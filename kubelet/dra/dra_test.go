@@ -127,7 +127,10 @@ func newNode(t *testing.T) *node {
 
 func (n *node) restartKubelet() {
 	var err error
-	if n.Drivers, err = dra.New(dra.Config{NodeName: "n1", RootDir: n.root, Client: n.client, Changed: func() {}, Log: slog.New(slog.DiscardHandler)}); err != nil {
+	n.Drivers, err = dra.New(dra.Config{
+		NodeName: "n1", RootDir: n.root, Client: n.client, Changed: func() {}, HealthChanged: func() {}, Log: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
 		n.Fatal(err)
 	}
 	if err := n.Load(); err != nil {

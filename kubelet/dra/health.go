@@ -49,7 +49,7 @@ func (d *Drivers) watchHealth(ctx context.Context, in *instance, services []stri
 		for err == nil {
 			var resp *healthv1.NodeWatchResourcesResponse
 			if resp, err = stream.Recv(); d.recordHealth(in, resp.GetDevices()) {
-				d.cfg.Changed()
+				d.cfg.HealthChanged()
 			}
 		}
 		d.forgetHealth(in, func(*healthReport) bool { return true })
@@ -94,7 +94,7 @@ func (d *Drivers) forgetHealth(in *instance, match func(*healthReport) bool) {
 	}
 	d.mu.Unlock()
 	if changed {
-		d.cfg.Changed()
+		d.cfg.HealthChanged()
 	}
 }
 
