@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/kubelet/configfile"
+	"skein.dev/skein/kubelet/credentials"
 )
 
 // lastKubeletConfigFile in the data directory is the kubelet's configuration as it was
@@ -64,8 +66,30 @@ func (c Config) readKubeletConfig(file, dropIns string) (k kubeletConfig, err er
 
 // checkKubeletFiles returns what is wrong with the files that configure the kubelet.
 func (c Config) checkKubeletFiles() error {
-	_, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir)
-	return err
+	if _, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir); err != nil {
+		return err
+	}
+	if c.CredentialConfig != "" && c.CredentialBinDir == "" {
+		return hint.Add(errors.New("image-credential-provider-config: where are its programs?"), "name their directory with --image-credential-provider-bin-dir")
+	}
+	plugins, err := credentials.ReadPlugins(c.CredentialConfig, c.CredentialBinDir)
+	for i := range plugins {
+		err = cmp.Or(err, plugins[i].CheckProgram())
+	}
+	if err != nil {
+		return hint.Add(fmt.Errorf("image-credential-provider-config: %w", err), "mend the file, or install the program that it names")
+	}
+	return nil
+}
+
+// loadCredentialProviders returns the plugins for the kubelet of a daemon that starts.
+// Without them only some pulls fail.
+func (n *node) loadCredentialProviders(ctx context.Context) []credentials.Plugin {
+	plugins, err := credentials.ReadPlugins(n.CredentialConfig, n.CredentialBinDir)
+	if err != nil {
+		n.log.ErrorContext(ctx, "no credential provider is asked for logins to registries", "err", err)
+	}
+	return plugins
 }
 
 // adviseKubeletConfig returns a line for each setting of the kubelet that is not honoured.

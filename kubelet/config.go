@@ -23,6 +23,7 @@ import (
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/kubelet/configfile"
+	"skein.dev/skein/kubelet/credentials"
 	"skein.dev/skein/kubelet/images"
 	"skein.dev/skein/network/lb"
 )
@@ -79,6 +80,8 @@ type Config struct {
 	History http.Handler
 	// ImagePeers are asked for images before a registry is; nil for none.
 	ImagePeers images.Peers
+	// CredentialProviders are run for logins to registries.
+	CredentialProviders []credentials.Plugin
 	// Metrics are served by the node API beside the kubelet's own.
 	Metrics []prometheus.Collector
 	// Settings are the fields of KubeletConfiguration that package configfile calls

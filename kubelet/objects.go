@@ -30,6 +30,11 @@ func (o *objectReader) Secret(ctx context.Context, namespace, name string) (*cor
 	return o.client.CoreV1().Secrets(namespace).Get(ctx, name, readFromReplica())
 }
 
+// ServiceAccount implements credentials.Accounts.
+func (o *objectReader) ServiceAccount(ctx context.Context, namespace, name string) (*corev1.ServiceAccount, error) {
+	return o.client.CoreV1().ServiceAccounts(namespace).Get(ctx, name, readFromReplica())
+}
+
 // Token implements volume.Objects.
 func (o *objectReader) Token(ctx context.Context, namespace, account string, req *authv1.TokenRequest) (*authv1.TokenRequest, error) {
 	return o.client.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, account, req, metav1.CreateOptions{})

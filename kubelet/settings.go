@@ -6,6 +6,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"skein.dev/skein/kubelet/credentials"
 	"skein.dev/skein/kubelet/images"
 	"skein.dev/skein/kubelet/pressure"
 	"skein.dev/skein/kubelet/spec"
@@ -60,8 +61,11 @@ func (c *Config) imageCollection() pressure.ImagePolicy {
 // newPuller returns the puller of the node's images.
 func (k *Kubelet) newPuller() *images.Puller {
 	s := &k.cfg.Settings
+	keyring := credentials.NewKeyring(credentials.Config{
+		DockerConfigFile: filepath.Join(k.cfg.RootDir, "config.json"), Plugins: k.cfg.CredentialProviders, Accounts: k.objects, Log: k.log,
+	})
 	return images.New(images.Config{
-		Runtime: k.runtime, Secrets: k.objects, Peers: k.cfg.ImagePeers, RecordFile: filepath.Join(k.cfg.RootDir, "images.json"),
+		Runtime: k.runtime, Secrets: k.objects, Keyring: keyring, Peers: k.cfg.ImagePeers, RecordFile: filepath.Join(k.cfg.RootDir, "images.json"),
 		MaxParallel: int(*s.MaxParallelImagePulls), QPS: int(*s.RegistryPullQPS), Burst: int(s.RegistryBurst),
 		Verification: s.ImagePullCredentialsVerificationPolicy, Allowlist: s.PreloadedImagesVerificationAllowlist,
 	})

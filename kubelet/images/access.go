@@ -13,9 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubelet/config/v1beta1"
+
+	"skein.dev/skein/kubelet/credentials"
 )
 
 // imageAccess records with which credentials images were pulled. A registry
@@ -57,22 +58,21 @@ type readers struct {
 	Keys      []string `json:"keys,omitempty"` // see registryCredential.accessKeys
 }
 
-// registryCredential is a login for a registry and the secret that it came
-// from.
+// registryCredential is a login for a registry and where it came from.
 type registryCredential struct {
-	auth   *runtimeapi.AuthConfig
-	secret types.UID
+	auth  *runtimeapi.AuthConfig
+	owner string // a secret or a service account; "" for the node, whose logins all its pods have
 }
 
 // accessKeys returns two keys by which the credential is recognised: its
-// secret, whose content may change, and a hash of its content, which a secret
+// owner, whose login may change, and a hash of its content, which a secret
 // in another namespace may have too.
 func (c registryCredential) accessKeys() []string {
 	h := sha256.New()
 	for _, s := range []string{c.auth.Username, c.auth.Password, c.auth.IdentityToken} {
 		fmt.Fprintf(h, "%d %s", len(s), s)
 	}
-	return []string{"secret/" + string(c.secret), "sha256/" + hex.EncodeToString(h.Sum(nil))}
+	return []string{c.owner, "sha256/" + hex.EncodeToString(h.Sum(nil))}
 }
 
 // loadRecord reads the file of an earlier kubelet.
@@ -152,12 +152,12 @@ func (a *imageAccess) grantLocked(name, id string, by *registryCredential) {
 		a.record.Images[id] = img
 	}
 	img.Changed = time.Now()
-	r := img.Repositories[repositoryOf(name)]
+	r := img.Repositories[credentials.RepositoryOf(name)]
 	if r == nil {
 		r = &readers{}
-		img.Repositories[repositoryOf(name)] = r
+		img.Repositories[credentials.RepositoryOf(name)] = r
 	}
-	if by == nil {
+	if by == nil || by.owner == "" {
 		r.Everybody, r.Keys = true, nil
 		return
 	}
@@ -177,7 +177,7 @@ func (a *imageAccess) allowsUse(name, id string, bring func() []registryCredenti
 	_, pulling := a.record.Pulling[name]
 	var r *readers
 	if img != nil {
-		r = img.Repositories[repositoryOf(name)]
+		r = img.Repositories[credentials.RepositoryOf(name)]
 	}
 	a.mu.Unlock()
 	switch {
@@ -209,7 +209,7 @@ func (a *imageAccess) allowsPreloaded(name string) bool {
 		if above, open := strings.CutSuffix(pattern, "/*"); open {
 			return strings.HasPrefix(name, above+"/")
 		}
-		return pattern == repositoryOf(name)
+		return pattern == credentials.RepositoryOf(name)
 	})
 }
 
@@ -228,13 +228,4 @@ func (a *imageAccess) forgetRemoved(at time.Time, there map[string]bool) error {
 		return nil
 	}
 	return a.saveLocked()
-}
-
-// repositoryOf returns an image's name without its tag and digest.
-func repositoryOf(name string) string {
-	name, _, _ = strings.Cut(name, "@")
-	if i := strings.LastIndex(name, ":"); i > strings.LastIndex(name, "/") {
-		return name[:i]
-	}
-	return name
 }

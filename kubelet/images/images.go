@@ -7,7 +7,6 @@ package images
 
 import (
 	"context"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +19,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubelet/config/v1beta1"
 
+	"skein.dev/skein/kubelet/credentials"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/lifecycle"
 	"skein.dev/skein/kubelet/spec"
@@ -29,6 +29,8 @@ import (
 type Config struct {
 	Runtime *cri.Client
 	Secrets Secrets
+	// Keyring has the node's own logins; may be nil.
+	Keyring *credentials.Keyring
 	// Peers may be nil.
 	Peers Peers
 	// RecordFile keeps with which credentials images were pulled.
@@ -48,6 +50,7 @@ type Config struct {
 type Puller struct {
 	runtime *cri.Client
 	secrets Secrets
+	keyring *credentials.Keyring
 	peers   Peers
 	access  *imageAccess
 	slots   chan struct{}
@@ -82,7 +85,7 @@ type Copies interface {
 // New returns a puller. Load must be called before it is used.
 func New(cfg Config) *Puller {
 	p := &Puller{
-		runtime: cfg.Runtime, secrets: cfg.Secrets, peers: cfg.Peers, slots: make(chan struct{}, max(cfg.MaxParallel, 1)),
+		runtime: cfg.Runtime, secrets: cfg.Secrets, keyring: cfg.Keyring, peers: cfg.Peers, slots: make(chan struct{}, max(cfg.MaxParallel, 1)),
 		access: &imageAccess{path: cfg.RecordFile, policy: cfg.Verification, allowlist: cfg.Allowlist},
 		turns:  rate.NewLimiter(rate.Inf, 0),
 	}
@@ -143,7 +146,11 @@ func (p *Puller) Ensure(ctx context.Context, pod *corev1.Pod, c *corev1.Containe
 		event(corev1.EventTypeWarning, "InspectFailed", err.Error())
 		return Image{}, &Error{"ImageInspectError", err}
 	}
-	bring := sync.OnceValue(func() []registryCredential { return p.readPullSecrets(ctx, pod, c.Image) })
+	var lacking error
+	bring := sync.OnceValue(func() (all []registryCredential) {
+		all, lacking = p.findCredentials(ctx, pod, c.Image)
+		return all
+	})
 	switch pol := effectivePullPolicy(c); {
 	case img != nil && pol != corev1.PullAlways && p.access.allowsUse(c.Image, img.Id, bring):
 		event(corev1.EventTypeNormal, "Pulled", fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", c.Image))
@@ -159,6 +166,9 @@ func (p *Puller) Ensure(ctx context.Context, pod *corev1.Pod, c *corev1.Containe
 	// the policy lets it use such images at all.
 	useImported := img == nil && effectivePullPolicy(c) != corev1.PullAlways
 	if img, err = p.pullImage(ctx, c.Image, bring(), useImported); err != nil {
+		if lacking != nil {
+			err = fmt.Errorf("%w; %w", err, lacking)
+		}
 		event(corev1.EventTypeWarning, "Failed", fmt.Sprintf("Failed to pull image %q: %v", c.Image, err))
 		return Image{}, &Error{lifecycle.ReasonErrImagePull, err}
 	}
@@ -256,16 +266,22 @@ func (p *Puller) tryCredentials(ctx context.Context, ref string, bring []registr
 	return nil, last
 }
 
-// dockerConfig is the content of an image pull secret.
-type dockerConfig struct {
-	Auths map[string]dockerAuth `json:"auths"`
-}
-
-type dockerAuth struct {
-	Username      string `json:"username"`
-	Password      string `json:"password"`
-	Auth          string `json:"auth"`
-	IdentityToken string `json:"identitytoken"`
+// findCredentials returns the credentials of a pod for an image: its own, then the node's.
+// The error says which of the node's could not be had.
+func (p *Puller) findCredentials(ctx context.Context, pod *corev1.Pod, ref string) ([]registryCredential, error) {
+	out := p.readPullSecrets(ctx, pod, ref)
+	if p.keyring == nil {
+		return out, nil
+	}
+	logins, err := p.keyring.FindLogins(ctx, pod, ref)
+	for _, l := range logins {
+		c := registryCredential{auth: l.Auth}
+		if l.Account != "" {
+			c.owner = "serviceaccount/" + string(l.Account)
+		}
+		out = append(out, c)
+	}
+	return out, err
 }
 
 // readPullSecrets returns the credentials in the pod's pull secrets that fit
@@ -278,7 +294,7 @@ func (p *Puller) readPullSecrets(ctx context.Context, pod *corev1.Pod, ref strin
 		if err != nil {
 			continue
 		}
-		var cfg dockerConfig
+		var cfg credentials.DockerConfig
 		if b := sec.Data[corev1.DockerConfigJsonKey]; len(b) > 0 {
 			err = json.Unmarshal(b, &cfg)
 		} else if b := sec.Data[corev1.DockerConfigKey]; len(b) > 0 {
@@ -287,44 +303,9 @@ func (p *Puller) readPullSecrets(ctx context.Context, pod *corev1.Pod, ref strin
 		if err != nil {
 			continue
 		}
-		for host, a := range cfg.Auths {
-			if matchesRegistry(host, ref) {
-				out = append(out, registryCredential{a.authConfig(), sec.UID})
-			}
+		for _, auth := range cfg.FindLogins(ref) {
+			out = append(out, registryCredential{auth, "secret/" + string(sec.UID)})
 		}
 	}
 	return out
-}
-
-// authConfig converts a login to CRI's form. Older secrets have name and
-// password in one encoded field. It names no server: containerd takes the name for a URL
-// and compares it with the host that it asks, which for docker.io is another one.
-func (a dockerAuth) authConfig() *runtimeapi.AuthConfig {
-	out := &runtimeapi.AuthConfig{Username: a.Username, Password: a.Password, IdentityToken: a.IdentityToken}
-	if b, err := base64.StdEncoding.DecodeString(a.Auth); err == nil && out.Username == "" {
-		out.Username, out.Password, _ = strings.Cut(strings.TrimRight(string(b), "\x00"), ":")
-	}
-	return out
-}
-
-// matchesRegistry reports whether a login for host is meant for the image. host
-// may have a path, and a wildcard in place of its first label.
-func matchesRegistry(host, ref string) bool {
-	for _, p := range []string{"https://", "http://"} {
-		host = strings.TrimPrefix(host, p)
-	}
-	host = strings.TrimSuffix(strings.TrimSuffix(strings.TrimSuffix(host, "/"), "/v1"), "/v2")
-	first, _, found := strings.Cut(ref, "/")
-	if !found || (!strings.ContainsAny(first, ".:") && first != "localhost") {
-		ref = "docker.io/" + ref // the registry of names without one
-	}
-	if host == "index.docker.io" {
-		host = "docker.io"
-	}
-	if suffix, wild := strings.CutPrefix(host, "*."); wild {
-		name, _, _ := strings.Cut(ref, "/")
-		sub, ok := strings.CutSuffix(name, "."+suffix)
-		return ok && sub != "" && !strings.Contains(sub, ".")
-	}
-	return ref == host || strings.HasPrefix(ref, host+"/")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -14,7 +15,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/kubelet/config/v1beta1"
 
+	"skein.dev/skein/kubelet/credentials"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/cri/critest"
 	"skein.dev/skein/kubelet/images"
@@ -36,6 +39,9 @@ func (s secrets) Secret(_ context.Context, _, name string) (*corev1.Secret, erro
 //
 //	secret NAME HOST PASSWORD  a pull secret
 //	pod POLICY IMAGE SECRET... a container starts; the policy "-" is none
+//	login HOST PASSWORD        the node's own docker configuration
+//	preload IMAGE              an image gets onto the node without the kubelet
+//	verify POLICY ALLOWED...   the kubelet starts with this verification policy
 //	restart                    the kubelet starts anew
 //	collected                  all images have been removed from the node
 //
@@ -57,8 +63,13 @@ func TestWhoGetsAnImage(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = client.Close() })
+		var policy v1beta1.ImagePullCredentialsVerificationPolicy
+		var allowlist []string
 		start := func() *images.Puller {
-			p := images.New(images.Config{Runtime: client, Secrets: known, RecordFile: filepath.Join(dir, "images.json")})
+			p := images.New(images.Config{
+				Runtime: client, Secrets: known, RecordFile: filepath.Join(dir, "images.json"), Verification: policy, Allowlist: allowlist,
+				Keyring: credentials.NewKeyring(credentials.Config{DockerConfigFile: filepath.Join(dir, "config.json")}),
+			})
 			if err := p.Load(); err != nil {
 				t.Fatal(err)
 			}
@@ -89,6 +100,13 @@ func TestWhoGetsAnImage(t *testing.T) {
 					fmt.Fprintf(out, "runs %s", img.ID)
 				}
 				fmt.Fprintf(out, " (%d pulls)\n", r.Pulls()-before)
+			case "login":
+				return os.WriteFile(filepath.Join(dir, "config.json"), fmt.Appendf(nil, `{"auths":{%q:{"username":"u","password":%q}}}`, f[1], f[2]), 0o600)
+			case "preload":
+				r.Put(f[1], true)
+			case "verify":
+				policy, allowlist = v1beta1.ImagePullCredentialsVerificationPolicy(f[1]), f[2:]
+				p = start()
 			case "restart":
 				p = start()
 			case "collected":

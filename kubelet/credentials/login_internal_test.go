@@ -1,4 +1,4 @@
-package images
+package credentials
 
 import "testing"
 
@@ -25,8 +25,13 @@ func TestALoginIsForItsRegistryAndPath(t *testing.T) {
 		{"docker.io", "registry.test/nginx", false},
 		{"localhost:5000", "localhost:5000/app", true},
 		{"localhost", "localhost/app", true},
+		{"registry.test/team/app", "registry.test/team/app:1", true},
+		{"*.dkr.*.cloud.test", "1.dkr.eu.cloud.test/app", true},
+		{"app*.test/team", "app1.test/team/a", true},
+		{"*.test", "a.test:5000/app", false},
+		{"[::1]:5000", "[::1]:5000/app", true},
 	} {
-		if got := matchesRegistry(c.host, c.image); got != c.want {
+		if got := matchesImage(c.host, c.image); got != c.want {
 			t.Errorf("login for %s, image %s: got %v, want %v", c.host, c.image, got, c.want)
 		}
 	}
@@ -37,7 +42,7 @@ func TestAnImagesNameWithoutTagAndDigest(t *testing.T) {
 		"app": "app", "app:1": "app", "r.test:5000/app": "r.test:5000/app", "r.test:5000/app:1": "r.test:5000/app",
 		"r.test/app@sha256:abc": "r.test/app", "r.test/app:1@sha256:abc": "r.test/app",
 	} {
-		if got := repositoryOf(in); got != want {
+		if got := RepositoryOf(in); got != want {
 			t.Errorf("%s: got %s, want %s", in, got, want)
 		}
 	}
