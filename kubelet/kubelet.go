@@ -187,6 +187,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	}
 	defer unwatch()
 	wg.Go(func() { k.node.run(ctx) })
+	wg.Go(func() { k.serveHealthz(ctx) })
 	if k.cfg.Listen != "-" {
 		wg.Go(func() {
 			if err := k.serveNodeAPI(ctx); err != nil {

@@ -1,6 +1,7 @@
 package kubelet
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -69,11 +70,13 @@ func (k *Kubelet) serveNodeAPI(ctx context.Context) error {
 	if err := configfile.RestrictTLS(serving, &k.cfg.Settings); err != nil {
 		return err
 	}
+	shown := k.cfg.Settings
+	shown.PodPidsLimit = new(cmp.Or(k.podMaxPIDs(), -1))
 	s, err := server.New(server.Config{
 		Listen: k.cfg.Listen, TLS: serving, Authorize: k.cfg.Authorize, Limit: k.cfg.Limit, Runtime: k.runtime,
 		Pods: nodePods{k}, Metrics: k.cfg.Kit.Metrics, Kubelet: append(k.allMetrics(), k.cfg.Metrics...), Probes: metrics.Group{probeCount{k}},
 		Cgroups: k.cgroups, CgroupRoot: k.cfg.CgroupRoot, NodeName: k.cfg.NodeName, RootDir: k.cfg.RootDir, ImportImages: k.cfg.ImportImages, TakeImage: k.cfg.TakeImage, Log: k.log,
-		History: k.cfg.History,
+		History: k.cfg.History, LogDir: k.cfg.LogDir, Settings: shown,
 	})
 	if err != nil {
 		return err

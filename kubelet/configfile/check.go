@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -44,7 +45,14 @@ func dropHarmful(s *Settings) []Ignored {
 
 // checkSettings returns the first value that makes no sense. Defaults have not been set.
 func checkSettings(s *Settings) error {
-	return cmp.Or(checkPodSettings(s), checkImageSettings(s), checkSysctls(s), checkTaints(s.RegisterWithTaints), RestrictTLS(&tls.Config{}, s))
+	return cmp.Or(checkPodSettings(s), checkImageSettings(s), checkSysctls(s), checkTaints(s.RegisterWithTaints), checkServerSettings(s))
+}
+
+func checkServerSettings(s *Settings) error {
+	if _, err := netip.ParseAddr(s.HealthzBindAddress); err != nil && s.HealthzBindAddress != "" {
+		return fmt.Errorf("healthzBindAddress %q: want an IP address", s.HealthzBindAddress)
+	}
+	return cmp.Or(checkRange("healthzPort", s.HealthzPort, 0, math.MaxUint16), RestrictTLS(&tls.Config{}, s))
 }
 
 // checkRange checks a number that may not be set.

@@ -44,11 +44,15 @@ type Facts struct {
 func (f Facts) Apply(st *corev1.NodeStatus, now time.Time) {
 	advertised := st.Capacity
 	st.Capacity, st.Allocatable = withExtendedResources(advertised, f.Capacity), withExtendedResources(advertised, f.Allocatable)
-	st.Addresses = nil
+	// A cloud's controller, or a user, knows the addresses that the machine itself does not have.
+	others := slices.DeleteFunc(slices.Clone(st.Addresses), func(a corev1.NodeAddress) bool {
+		return a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeHostName
+	})
+	st.Addresses, st.DeclaredFeatures = nil, listDeclaredFeatures()
 	for _, ip := range f.Addresses {
 		st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: ip})
 	}
-	st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeHostName, Address: f.Name})
+	st.Addresses = append(append(st.Addresses, others...), corev1.NodeAddress{Type: corev1.NodeHostName, Address: f.Name})
 	if f.Port > 0 {
 		st.DaemonEndpoints.KubeletEndpoint.Port = f.Port
 	}
@@ -68,6 +72,12 @@ func (f Facts) Apply(st *corev1.NodeStatus, now time.Time) {
 		}
 	}
 	f.setConditions(st, now)
+}
+
+// listDeclaredFeatures returns the features of KEP-5328 that this kubelet has, sorted.
+// Upstream's scheduler and API server look for them before they give a node such a pod.
+func listDeclaredFeatures() []string {
+	return []string{"InPlacePodLevelResourcesVerticalScaling", "InPlacePodVerticalScalingInitContainers", "RestartAllContainersOnContainerExits"}
 }
 
 // withExtendedResources adds the extended resources that others have advertised on the

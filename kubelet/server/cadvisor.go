@@ -13,6 +13,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"skein.dev/skein/kubelet/cgroup"
+	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/spec"
 )
 
@@ -123,7 +124,7 @@ func (s *Server) addPod(m *cadvisorMetrics, p *runtimeapi.PodSandboxStats) {
 		if fs := c.GetWritableLayer(); fs != nil {
 			m.addLine("container_fs_usage_bytes", labels, float64(fs.GetUsedBytes().GetValue()), fs.GetTimestamp())
 		}
-		m.addSpec(labels, spec.Container(pod, name))
+		m.addSpec(labels, spec.Container(pod, name), &s.cfg.Settings)
 		if r := status.State.Running; r != nil && !r.StartedAt.IsZero() {
 			m.addLine("container_start_time_seconds", labels, float64(r.StartedAt.Unix()), 0)
 		}
@@ -176,14 +177,14 @@ func (m *cadvisorMetrics) addUsage(labels string, cpu *runtimeapi.CpuUsage, mem 
 }
 
 // addSpec adds what a container may use of the CPU.
-func (m *cadvisorMetrics) addSpec(labels string, c *corev1.Container) {
+func (m *cadvisorMetrics) addSpec(labels string, c *corev1.Container, settings *configfile.Settings) {
 	if c == nil {
 		return
 	}
-	const period = 100000 // microseconds
-	m.addLine("container_spec_cpu_period", labels, period, 0)
+	period := settings.CPUCFSQuotaPeriod.Microseconds()
+	m.addLine("container_spec_cpu_period", labels, float64(period), 0)
 	m.addLine("container_spec_cpu_shares", labels, float64(spec.Shares(c.Resources.Requests.Cpu().MilliValue())), 0)
-	if limit := c.Resources.Limits.Cpu().MilliValue(); limit > 0 {
+	if limit := c.Resources.Limits.Cpu().MilliValue(); limit > 0 && *settings.CPUCFSQuota {
 		m.addLine("container_spec_cpu_quota", labels, float64(limit*period/1000), 0)
 	}
 }

@@ -27,6 +27,7 @@ import (
 	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/metrics"
 	"skein.dev/skein/kubelet/cgroup"
+	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/lifecycle"
 )
@@ -57,6 +58,10 @@ type Config struct {
 	// RootDir is the kubelet's directory; its file system is the node's in
 	// /stats/summary.
 	RootDir string
+	// LogDir has the containers' logs.
+	LogDir string
+	// Settings are shown at /configz, and say which paths are served.
+	Settings configfile.Settings
 	// Metrics has what the metrics of all components include; may be nil.
 	Metrics *metrics.Common
 	// Kubelet has the kubelet's own metrics, and Probes those of /metrics/probes.
@@ -97,6 +102,7 @@ func New(cfg Config) (*Server, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
+	configfile.SetDefaults(&cfg.Settings)
 	s := &Server{cfg: cfg, started: time.Now()}
 	s.metrics = cfg.Metrics.Handler(cfg.Kubelet, s.podCount(), s.containerCount(), s.nodeName(), s.certificateLife(), newVolumeMetrics(cfg.Pods.VolumeStats))
 	return s, nil
@@ -172,14 +178,8 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("GET /pods/{$}", s.servePods)
 	s.MountMetrics(mux)
 	mux.HandleFunc("GET /stats/summary", s.serveSummary)
-	mux.Handle("GET /logs/", http.StripPrefix("/logs", serveFiles(machineLogDir)))
 	mux.HandleFunc("POST /images", s.serveImageImport)
-	mux.HandleFunc("GET /containerLogs/{namespace}/{pod}/{container}", s.serveLogs)
-	for _, uid := range []string{"", "/{uid}"} {
-		mux.HandleFunc("/exec/{namespace}/{pod}"+uid+"/{container}", s.serveExec)
-		mux.HandleFunc("/attach/{namespace}/{pod}"+uid+"/{container}", s.serveAttach)
-		mux.HandleFunc("/portForward/{namespace}/{pod}"+uid, s.servePortForward)
-	}
+	s.mountDebugging(mux)
 	if s.cfg.History != nil {
 		mux.Handle("POST "+history.Path, s.cfg.History)
 	}

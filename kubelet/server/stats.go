@@ -52,6 +52,9 @@ func (s *Server) serveSummary(w http.ResponseWriter, r *http.Request) {
 	for _, p := range list {
 		pod := podStats(p)
 		pod.VolumeStats = volumes[types.UID(pod.PodRef.UID)]
+		if r.URL.Query().Get("only_cpu_and_memory") != "true" {
+			s.addEphemeralStorage(&pod)
+		}
 		out.Pods = append(out.Pods, pod)
 	}
 	writeJSON(w, out)

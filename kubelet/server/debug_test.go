@@ -1,0 +1,55 @@
+package server_test
+
+import (
+	"crypto/tls"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"skein.dev/skein/kubelet/configfile"
+	"skein.dev/skein/kubelet/server"
+)
+
+func TestTheSettingsSayWhichPathsLeadIntoTheNode(t *testing.T) {
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "a", Namespace: "ns", UID: "u"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}}}
+	n := newNode(t, []*corev1.Pod{pod})
+	if err := n.start(pod, "c", 0); err != nil {
+		t.Fatal(err)
+	}
+	secret := configfile.Settings{MaxPods: 7, StaticPodURL: "https://u:secret@h.test", StaticPodURLHeader: map[string][]string{"Authorization": {"secret"}}}
+	closed := configfile.Settings{EnableDebuggingHandlers: new(false)}
+	for _, c := range []struct {
+		settings      configfile.Settings
+		request, want string
+	}{
+		{secret, "GET /configz", `"maxPods":7`},
+		{secret, "GET /runningpods/", `"containers":[{"name":"c","image":"example.test/app:1"`},
+		{secret, "GET /stats/summary", `"ephemeral-storage":{`},
+		{secret, "POST /checkpoint/ns/a/other", "container not found"},
+		{secret, "POST /checkpoint/ns/a/c?timeout=soon", "cannot parse"},
+		{secret, "POST /checkpoint/ns/a/c", "checkpointing of ns/a/c failed (method CheckpointContainer not implemented)"},
+		{closed, "GET /containerLogs/ns/a/c", "disabled"},
+		{closed, "POST /exec/ns/a/c", "disabled"},
+		{closed, "GET /pods", "PodList"},
+		{configfile.Settings{EnableSystemLogHandler: new(false)}, "GET /logs/", "disabled"},
+		{configfile.Settings{EnableSystemLogQuery: new(true)}, "GET /logs/?query=*", "want names of services"},
+	} {
+		s, err := server.New(server.Config{
+			TLS: &tls.Config{MinVersion: tls.VersionTLS12}, Runtime: n.client, Pods: n, NodeName: "n1", RootDir: n.dir, LogDir: n.dir,
+			Settings: c.settings, Authorize: func(*http.Request) error { return nil },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		method, path, _ := strings.Cut(c.request, " ")
+		w := httptest.NewRecorder()
+		s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, "http://node"+path, nil))
+		if got := w.Body.String(); !strings.Contains(got, c.want) || strings.Contains(got, "secret") {
+			t.Errorf("%s: got %s, want %s", c.request, got, c.want)
+		}
+	}
+}
