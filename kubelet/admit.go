@@ -16,6 +16,9 @@ func (k *Kubelet) admitPod(ctx context.Context, w *podWorker) *lifecycle.Rejecti
 	if admitted {
 		return nil
 	}
+	if k.node.shuttingDown.Load() {
+		return &lifecycle.Rejection{Reason: "NodeShutdown", Message: "Pod was rejected as the node is shutting down."}
+	}
 	if rejected := admission.Check(pod, k.admissionNodeFor(w)); rejected != nil {
 		return rejected
 	}

@@ -216,6 +216,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	wg.Go(func() { k.followSharedCPUs(ctx) })
 	wg.Go(func() { k.rotateLogs(ctx) })
 	wg.Go(func() { k.followClock(ctx) })
+	wg.Go(func() { k.delayShutdowns(ctx) })
 	wg.Go(func() { k.evictions.enforceDiskLimits(ctx) })
 	wg.Go(func() { k.watchVolumeHealth(ctx) })
 	wg.Go(func() { k.certificates.run(ctx) })

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -39,6 +40,8 @@ type nodeSyncer struct {
 	volumesInUse  func() ([]corev1.UniqueVolumeName, error)
 
 	setDeviceCapacity func(*corev1.NodeStatus)
+
+	shuttingDown atomic.Bool // the machine does
 
 	check chan checkResult // of the runtime check that is under way; nil: none is
 
@@ -296,6 +299,9 @@ func (n *nodeSyncer) setNodeStatus(node *corev1.Node) {
 	system := n.machine.info
 	system.KubeletVersion = n.cfg.Version
 	notReady := n.state.notReadyReason(time.Now())
+	if n.shuttingDown.Load() {
+		notReady = errShuttingDown
+	}
 	n.ready = notReady == nil
 	nodestatus.Facts{
 		Name: n.cfg.NodeName, Addresses: n.cfg.hostIPs(), Port: n.cfg.nodeAPIPort(), System: system,

@@ -3,6 +3,7 @@ package configfile
 import (
 	"cmp"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -45,7 +46,23 @@ func dropHarmful(s *Settings) []Ignored {
 
 // checkSettings returns the first value that makes no sense. Defaults have not been set.
 func checkSettings(s *Settings) error {
-	return cmp.Or(checkPodSettings(s), checkImageSettings(s), checkSysctls(s), checkTaints(s.RegisterWithTaints), checkServerSettings(s))
+	return cmp.Or(checkPodSettings(s), checkImageSettings(s), checkSysctls(s), checkTaints(s.RegisterWithTaints), checkServerSettings(s), checkShutdown(s))
+}
+
+func checkShutdown(s *Settings) error {
+	const longest = 24 * time.Hour
+	if s.ShutdownGracePeriod.Duration != 0 && len(s.ShutdownGracePeriodByPodPriority) > 0 {
+		return errors.New("shutdownGracePeriodByPodPriority: it takes the place of shutdownGracePeriod, which is set too")
+	}
+	for _, p := range s.ShutdownGracePeriodByPodPriority {
+		if err := checkRange("shutdownGracePeriodSeconds", &p.ShutdownGracePeriodSeconds, 0, int64(longest/time.Second)); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(
+		checkPeriod("shutdownGracePeriod", &s.ShutdownGracePeriod, 0, longest),
+		checkPeriod("shutdownGracePeriodCriticalPods", &s.ShutdownGracePeriodCriticalPods, 0, s.ShutdownGracePeriod.Duration),
+	)
 }
 
 func checkServerSettings(s *Settings) error {
