@@ -9,11 +9,19 @@ import (
 	"os"
 	"path/filepath"
 
+	corev1 "k8s.io/api/core/v1"
+	apivalidation "k8s.io/apimachinery/pkg/api/validation"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/apiserver/defaulting"
+	"skein.dev/skein/apiserver/kinds"
+	"skein.dev/skein/apiserver/validation"
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/credentials"
+	"skein.dev/skein/kubelet/staticpod"
 )
 
 // lastKubeletConfigFile in the data directory is the kubelet's configuration as it was
@@ -92,14 +100,31 @@ func (n *node) loadCredentialProviders(ctx context.Context) []credentials.Plugin
 	return plugins
 }
 
-// adviseKubeletConfig returns a line for each setting of the kubelet that is not honoured.
-func (c Config) adviseKubeletConfig() []string {
+// adviseKubeletConfig returns a line for each setting of the kubelet that is not honoured,
+// and for each static pod that will not run.
+func (c Config) adviseKubeletConfig(ctx context.Context) []string {
 	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // CheckFiles has refused a bad one
 	var out []string
 	for _, i := range k.ignored {
 		out = append(out, "kubelet-config: "+i.String())
 	}
+	source := staticpod.Source{Node: c.Name, Path: k.settings.StaticPodPath, Prepare: newStaticPodPreparer(ctx)}
+	_, refused := source.ReadFiles(nil)
+	for _, err := range refused {
+		out = append(out, "static pod not run: "+err.Error())
+	}
 	return out
+}
+
+// newStaticPodPreparer returns what the API server does to a new pod before admission, for
+// pods that never pass through it.
+func newStaticPodPreparer(ctx context.Context) func(*corev1.Pod) error {
+	return func(pod *corev1.Pod) error {
+		defaulting.Pod(pod)
+		kinds.Pod().Strategy.PrepareCreate(ctx, pod)
+		wrong := apivalidation.ValidateObjectMeta(&pod.ObjectMeta, true, apivalidation.NameIsDNSSubdomain, field.NewPath("metadata"))
+		return append(wrong, validation.Pod(pod)...).ToAggregate()
+	}
 }
 
 // loadKubeletSettings returns the settings for the kubelet of a daemon that starts. If the

@@ -39,7 +39,7 @@ func Advise(ctx context.Context, c Config) []string {
 		m.datapath, _ = network.ChooseDatapath(c.ProxyMode) // the daemon will say why not
 	}
 	selection, _ := controllers.Select(c.Controllers) // Complete has checked it
-	return slices.Concat(adviseMachine(c, m), c.adviseKubeletConfig(), selection.Notes())
+	return slices.Concat(adviseMachine(c, m), c.adviseKubeletConfig(ctx), selection.Notes())
 }
 
 // ProbeEngine returns why the container engine of another program does not answer or could

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"skein.dev/skein/api/mirrorpod"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/lifecycle"
@@ -128,7 +129,7 @@ const allowPause = 500 * time.Millisecond
 
 // waitUntilAllowed returns when a container of the pod may start, or when ctx ends.
 func (w *podWorker) waitUntilAllowed(ctx context.Context, pod *corev1.Pod) error {
-	if w.k.cfg.AllowStart == nil {
+	if w.k.cfg.AllowStart == nil || mirrorpod.IsStatic(pod) {
 		return nil
 	}
 	for told := false; ; {

@@ -87,6 +87,9 @@ type Config struct {
 	// Settings are the fields of KubeletConfiguration that package configfile calls
 	// honoured, as it has checked them. The others are only shown at /configz.
 	Settings configfile.Settings
+	// PrepareStaticPod gives a static pod the API's defaults, and returns why the API would
+	// refuse it; may be nil.
+	PrepareStaticPod func(*corev1.Pod) error
 	// Version is the kubeletVersion that the Node shows.
 	Version string
 	// Labels are set when the Node is registered, and again when they have been

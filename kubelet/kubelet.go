@@ -42,6 +42,7 @@ type Kubelet struct {
 	users        *userns.Ranges
 	objects      *objectReader
 	status       *podstatus.Writer
+	static       *staticPods
 	node         *nodeSyncer
 	images       *images.Puller
 	certificates *certificateClient
@@ -83,6 +84,8 @@ func New(cfg Config) (*Kubelet, error) {
 	}
 	k := &Kubelet{cfg: cfg, log: cfg.Kit.Log, metrics: newKubeletMetrics()}
 	k.workers = &podWorkers{k: k, byUID: map[types.UID]*podWorker{}}
+	// Static pods run before the others have workers: until then, too, a pod that is not known may exist.
+	k.cfg.Kit.ReplicaVerified = func() bool { return k.workers.started.Load() && cfg.Kit.ReplicaVerified() }
 	k.runtime = cri.New(cfg.CRIEndpoint, cfg.NodeName)
 	k.runtime.RequestTimeout = cfg.Settings.RuntimeRequestTimeout.Duration
 	k.objects = &objectReader{client: cfg.Kit.Client}
@@ -178,6 +181,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	k.status = podstatus.New(k.cfg.Kit.Client, k.podLister, k.log)
+	k.static = newStaticPods(k)
 	synced, unwatch, err := k.addEventHandlers()
 	if err != nil && ctx.Err() != nil {
 		return contextFailure(ctx) // informers that have stopped accept no handlers
@@ -195,6 +199,11 @@ func (k *Kubelet) Run(ctx context.Context) error {
 			}
 		})
 	}
+	k.static.start(ctx, &wg, synced) // before the informers are filled: a worker may reach no API
+	events, state := make(chan types.UID), make(chan bool)
+	wg.Go(func() { k.streamRuntimeEvents(ctx, events, state) })
+	wg.Go(func() { k.watchRuntime(ctx, events, state) })
+	wg.Go(func() { k.rotateLogs(ctx) })
 	if !cache.WaitForCacheSync(ctx.Done(), synced...) {
 		return contextFailure(ctx)
 	}
@@ -210,11 +219,8 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	}
 	k.workers.startAll(ctx, &wg)
 	k.serveSockets(ctx, &wg)
-	events, state := make(chan types.UID), make(chan bool)
-	wg.Go(func() { k.streamRuntimeEvents(ctx, events, state) })
-	wg.Go(func() { k.watchRuntime(ctx, events, state) })
+	wg.Go(func() { k.static.mirrors.run(ctx) })
 	wg.Go(func() { k.followSharedCPUs(ctx) })
-	wg.Go(func() { k.rotateLogs(ctx) })
 	wg.Go(func() { k.followClock(ctx) })
 	wg.Go(func() { k.delayShutdowns(ctx) })
 	wg.Go(func() { k.evictions.enforceDiskLimits(ctx) })

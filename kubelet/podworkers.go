@@ -4,6 +4,7 @@ import (
 	"context"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -12,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/cache"
 
+	"skein.dev/skein/api/mirrorpod"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/hostport"
 	"skein.dev/skein/network/lb"
@@ -20,7 +22,8 @@ import (
 // podWorkers has a worker for each pod on the node (upstream: podWorkers). It
 // passes events on to them; what to do about an event each decides by itself.
 type podWorkers struct {
-	k *Kubelet
+	k       *Kubelet
+	started atomic.Bool // start is set: each pod that the informer has has a worker
 
 	mu    sync.Mutex // guards the fields below; taken before that of a worker
 	byUID map[types.UID]*podWorker
@@ -34,12 +37,13 @@ func (p *podWorkers) startAll(ctx context.Context, wg *sync.WaitGroup) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.start = func(w *podWorker) { wg.Go(func() { p.superviseWorker(ctx, w) }) }
+	p.started.Store(true)
 	pods, err := p.k.podLister.List(labels.Everything())
 	if err != nil {
 		p.k.log.ErrorContext(ctx, "list pods", "err", err) // cannot happen: the list is in memory
 	}
 	for _, pod := range pods {
-		if p.k.isBoundHere(pod) && p.byUID[pod.UID] == nil {
+		if p.k.isBoundHere(pod) && !mirrorpod.IsMirror(pod) && p.byUID[pod.UID] == nil {
 			p.startWorkerLocked(pod, false)
 		}
 	}
@@ -50,6 +54,7 @@ func (p *podWorkers) refuseNewWorkers() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.start = nil
+	p.started.Store(false)
 }
 
 // startWorkerLocked starts a worker for the pod. Before and after Run it does
@@ -216,6 +221,10 @@ func (p *podWorkers) updatePodWorker(obj any, gone bool) {
 	if !ok {
 		return
 	}
+	if mirrorpod.IsMirror(pod) {
+		p.k.static.mirrors.updateMirror(pod, gone)
+		return
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if w := p.byUID[pod.UID]; w != nil {
@@ -286,6 +295,9 @@ func (p *podWorkers) publishHostPorts() {
 	}
 	p.mu.Lock() // until the end, so that no older list overtakes a newer one
 	defer p.mu.Unlock()
+	if p.start == nil {
+		return // only static pods are known
+	}
 	var all []lb.Service
 	for _, w := range p.byUID {
 		ports, known := w.currentHostPorts()

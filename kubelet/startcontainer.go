@@ -109,7 +109,7 @@ func (w *podWorker) preparePod(ctx context.Context, pod *corev1.Pod, n spec.Node
 	if w.k.cfg.Isolate == nil {
 		return nil
 	}
-	return w.k.cfg.Isolate(ctx, pod)
+	return w.k.cfg.Isolate(ctx, w.podForPolicies(pod))
 }
 
 // ensureImage returns the container's image, pulled if its policy asks for

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"skein.dev/skein/api/mirrorpod"
 	"skein.dev/skein/kubelet/allocation"
 	"skein.dev/skein/kubelet/lifecycle"
 	"skein.dev/skein/kubelet/probe"
@@ -257,7 +258,7 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 	w.referencesChanged = false
 	w.sandboxes, w.containers = sandboxes, containers
 	w.mu.Unlock()
-	if gone && !w.k.cfg.Kit.ReplicaVerified() {
+	if gone && !mirrorpod.IsStatic(pod) && !w.k.cfg.Kit.ReplicaVerified() {
 		// The replica may be behind: the pod may exist, and deleting it now could
 		// not be undone.
 		return now.Add(time.Second), false
@@ -298,7 +299,7 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 	w.reportBackOff(&plan.Status)
 	if !gone && !w.orphan && !now.Before(plan.HoldStatusUntil) {
 		w.setDeviceHealth(pod, &plan.Status)
-		w.k.status.Set(pod, &plan.Status, plan.Clean)
+		w.reportStatus(pod, &plan)
 	}
 	next = earlierTime(plan.WakeAt, w.refreshVolumes(ctx, pod, plan, now))
 	if in.HoldSandbox != "" { // nothing reports that the replica has been verified

@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/component"
+	"skein.dev/skein/api/mirrorpod"
 	"skein.dev/skein/network/filter"
 	"skein.dev/skein/policy/render"
 )
@@ -121,13 +122,19 @@ func New(c Config) (*Enforcer, error) {
 // Isolate returns once the kernel has the rules for a pod that is about to run. The pod's
 // status must have its addresses. Where no policy can select the pod it returns at once.
 func (e *Enforcer) Isolate(ctx context.Context, pod *corev1.Pod) error {
+	if pod.Spec.HostNetwork {
+		return nil
+	}
 	select {
 	case <-e.ready:
 	case <-ctx.Done():
 		return fmt.Errorf("wait for the network policies: %w", ctx.Err())
 	}
-	if of, err := e.policies.NetworkPolicies(pod.Namespace).List(labels.Everything()); err == nil && len(of) == 0 && !e.closing.Load() || pod.Spec.HostNetwork {
+	if of, err := e.policies.NetworkPolicies(pod.Namespace).List(labels.Everything()); err == nil && len(of) == 0 && !e.closing.Load() {
 		return nil
+	}
+	if known, err := e.pods.Pods(pod.Namespace).Get(pod.Name); mirrorpod.IsStatic(pod) && (err != nil || known.UID != pod.UID) {
+		return errors.New("network policies hold for a static pod through its mirror pod, which the API does not have yet")
 	}
 	r := request{pod, make(chan error, 1)}
 	select {

@@ -23,6 +23,8 @@ import (
 	"k8s.io/apiserver/pkg/registry/rest"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
+
+	"skein.dev/skein/api/mirrorpod"
 )
 
 // Config says where figures come from.
@@ -180,7 +182,7 @@ func (r *podREST) listPodMetrics(ctx context.Context, want func(*corev1.Pod) boo
 		if u == nil {
 			continue
 		}
-		if list, ok := u.pods[podKey{p.Namespace, p.Name, string(p.UID)}]; ok {
+		if list, ok := u.pods[podKey{p.Namespace, p.Name, string(mirrorpod.UIDOnNode(p))}]; ok {
 			out.Items = append(out.Items, metricsv1beta1.PodMetrics{
 				ObjectMeta: metav1.ObjectMeta{Name: p.Name, Namespace: p.Namespace, Labels: p.Labels, CreationTimestamp: metav1.NewTime(u.at)},
 				Timestamp:  metav1.NewTime(u.at), Window: metav1.Duration{Duration: u.window}, Containers: list,

@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -93,6 +94,9 @@ func checkPeriod(name string, d *metav1.Duration, least, most time.Duration) err
 }
 
 func checkPodSettings(s *Settings) error {
+	if s.StaticPodPath != "" && !filepath.IsAbs(s.StaticPodPath) {
+		return fmt.Errorf("staticPodPath %q: want an absolute path", s.StaticPodPath)
+	}
 	if s.ContainerLogMaxSize != "" {
 		if q, err := resource.ParseQuantity(s.ContainerLogMaxSize); err != nil || q.Sign() <= 0 {
 			return fmt.Errorf("containerLogMaxSize %q: want a size such as 10Mi", s.ContainerLogMaxSize)
@@ -100,6 +104,8 @@ func checkPodSettings(s *Settings) error {
 	}
 	return cmp.Or(
 		checkRange("maxPods", &s.MaxPods, 0, math.MaxInt32),
+		checkPeriod("fileCheckFrequency", &s.FileCheckFrequency, 0, math.MaxInt64),
+		checkPeriod("httpCheckFrequency", &s.HTTPCheckFrequency, 0, math.MaxInt64),
 		checkRange("podsPerCore", &s.PodsPerCore, 0, math.MaxInt32),
 		checkRange("nodeStatusMaxImages", s.NodeStatusMaxImages, -1, math.MaxInt32),
 		checkRange("containerLogMaxFiles", s.ContainerLogMaxFiles, 2, math.MaxInt32),

@@ -44,7 +44,7 @@ func resolve(file, dropIns string, peer configfile.Settings) (configfile.Setting
 func TestAFileOfKubeadmLeavesThePeerItsOwn(t *testing.T) {
 	peer := configfile.Settings{ClusterDNS: []string{"10.96.0.10"}, ClusterDomain: "cluster.local"}
 	s, got, err := resolve("testdata/kubeadm.yaml", "", peer)
-	want := []string{"staticPodPath", "authentication.x509.clientCAFile", "clusterDNS", "containerRuntimeEndpoint", "cgroupDriver"}
+	want := []string{"authentication.x509.clientCAFile", "clusterDNS", "containerRuntimeEndpoint", "cgroupDriver"}
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Fatalf("%v, not honoured: %s", err, diff)
 	}

@@ -8,15 +8,18 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"skein.dev/skein/api/mirrorpod"
 )
 
 // systemCriticalPriority is the lowest priority of critical pods, that of
 // system-cluster-critical.
 const systemCriticalPriority = 2_000_000_000
 
-// Critical reports whether the pod is never evicted because of its priority.
+// Critical reports whether the pod is never evicted because of its priority, or because
+// it is static: nothing would start it elsewhere.
 func Critical(pod *corev1.Pod) bool {
-	return pod.Spec.Priority != nil && *pod.Spec.Priority >= systemCriticalPriority
+	return mirrorpod.IsStatic(pod) || pod.Spec.Priority != nil && *pod.Spec.Priority >= systemCriticalPriority
 }
 
 // Usage is a pod's usage of the resource that runs short.

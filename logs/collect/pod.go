@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"skein.dev/skein/api/logsearch"
+	"skein.dev/skein/api/mirrorpod"
 	"skein.dev/skein/logs/record"
 	"skein.dev/skein/logs/store"
 )
@@ -80,7 +81,7 @@ func (p *podLogs) openContainer(name string) *containerLogs {
 func (t *tailer) describePod(p *podLogs, lastSeen *corev1.Pod) {
 	namespace, _ := t.Namespaces.Get(p.namespace) // before the pod: if that is there then, this is its namespace
 	pod, _ := t.Pods.Pods(p.namespace).Get(p.name)
-	if pod == nil || string(pod.UID) != p.uid {
+	if pod == nil || string(mirrorpod.UIDOnNode(pod)) != p.uid {
 		if pod = lastSeen; pod == nil || p.NamespaceUID != "" {
 			return
 		}
