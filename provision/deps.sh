@@ -31,6 +31,7 @@ packages=(
 	libseccomp-dev      # runc, for the RuntimeDefault profile
 	busybox-static      # the client of examples/hello
 	curl                # a client outside of the lab
+	dbus-daemon         # the bus of the tests' stand-in for logind
 	iproute2 nftables   # tests compare with what ip and nft print
 	util-linux          # tests enter namespaces with nsenter
 	xfsprogs            # volumes with xfs, and copies that share their blocks

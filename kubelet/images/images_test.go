@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubelet/config/v1beta1"
 
 	"skein.dev/skein/kubelet/credentials"
@@ -103,7 +104,10 @@ func TestWhoGetsAnImage(t *testing.T) {
 			case "login":
 				return os.WriteFile(filepath.Join(dir, "config.json"), fmt.Appendf(nil, `{"auths":{%q:{"username":"u","password":%q}}}`, f[1], f[2]), 0o600)
 			case "preload":
-				r.Put(f[1], true)
+				_, err := client.Images.PullImage(t.Context(), &runtimeapi.PullImageRequest{
+					Image: &runtimeapi.ImageSpec{Image: f[1]}, Auth: &runtimeapi.AuthConfig{Password: registry[f[1]]},
+				})
+				return err
 			case "verify":
 				policy, allowlist = v1beta1.ImagePullCredentialsVerificationPolicy(f[1]), f[2:]
 				p = start()
