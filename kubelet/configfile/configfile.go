@@ -142,7 +142,10 @@ func SetDefaults(s *Settings) {
 		s.MaxParallelImagePulls = new(int32(1))
 	}
 	for _, f := range listFields() {
-		if v := f.findIn(s); f.value != "" && v.IsZero() {
+		if f.value == "" {
+			continue
+		}
+		if v := f.findIn(s); v.IsZero() {
 			if err := yaml.UnmarshalStrict([]byte(f.value), v.Addr().Interface()); err != nil {
 				panic(fmt.Sprintf("the default of %s: %v", f.path, err))
 			}
@@ -158,7 +161,12 @@ func (f field) findIn(s *Settings) reflect.Value {
 			v.Set(reflect.New(v.Type().Elem()))
 		}
 		v = reflect.Indirect(v)
-		v = v.Field(slices.IndexFunc(slices.Collect(v.Type().Fields()), func(sf reflect.StructField) bool { return jsonName(sf) == name }))
+		for sf := range v.Type().Fields() {
+			if jsonName(sf) == name {
+				v = v.FieldByIndex(sf.Index)
+				break
+			}
+		}
 	}
 	return v
 }

@@ -20,6 +20,7 @@ func TestTheSettingsSayWhichPathsLeadIntoTheNode(t *testing.T) {
 	if err := n.start(pod, "c", 0); err != nil {
 		t.Fatal(err)
 	}
+	n.runtime.Use("c", 1000)
 	secret := configfile.Settings{MaxPods: 7, StaticPodURL: "https://u:secret@h.test", StaticPodURLHeader: map[string][]string{"Authorization": {"secret"}}}
 	closed := configfile.Settings{EnableDebuggingHandlers: new(false)}
 	for _, c := range []struct {
