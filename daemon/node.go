@@ -212,8 +212,7 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 	}
 	n.fencing = n.makePodFencing(kit)
 	c := kubelet.Config{
-		AllowStart: n.fencing.AllowStart,
-		Settings:   given, PrepareStaticPod: newStaticPodPreparer(ctx), CredentialProviders: n.loadCredentialProviders(ctx),
+		AllowStart: n.fencing.AllowStart, Settings: given, PrepareStaticPod: newStaticPodPreparer(ctx), CredentialProviders: n.loadCredentialProviders(ctx),
 		Kit: kit, NodeIPs: n.listNodeAddresses(), CRIEndpoint: n.engine.Endpoint(),
 		RootDir: n.agentDirs.kubelet, LogDir: n.agentDirs.logs, LogLinksDir: n.agentDirs.links, KeepLogs: n.keepLogs,
 		CgroupRoot: n.CgroupParent, ClusterDNS: n.record.Settings.dnsAddresses(), ClusterDomain: n.ClusterDomain,

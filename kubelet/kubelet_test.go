@@ -38,7 +38,6 @@ type node struct {
 
 	recorder events.EventRecorder
 	settings configfile.Settings
-	settings configfile.Settings
 	stop     func()
 	cgroup   string
 	keepLogs func(context.Context, *corev1.Pod)
@@ -74,7 +73,7 @@ func (n *node) config() kubelet.Config {
 		NodeIPs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, CRIEndpoint: filepath.Join(n.dir, "r.sock"),
 		RootDir: filepath.Join(n.dir, "kubelet"), LogDir: filepath.Join(n.dir, "logs"), CgroupRoot: n.cgroup,
 		ClusterDNS: []netip.Addr{netip.MustParseAddr("10.96.0.10")}, Listen: "-", Version: "v1.37.2", HostPorts: &n.ports,
-		Settings: n.settings, KeepLogs: n.keepLogs, Settings: n.settings,
+		Settings: n.settings, KeepLogs: n.keepLogs,
 	}
 }
 

@@ -133,7 +133,7 @@ func (m *mirrorPods) isOutdated(mirror *corev1.Pod, static []*corev1.Pod) bool {
 		return true
 	}
 	w := m.k.workers.findWorker(mirror.Namespace, mirror.Name)
-	return hasFinalPhase(mirror) && w != nil && !hasFinalPhase(w.currentPod())
+	return hasEnded(mirror) && w != nil && !hasEnded(w.currentPod())
 }
 
 // reportStatus queues the status of a plan for the API. A static pod keeps it itself, as

@@ -71,7 +71,7 @@ func (k *Kubelet) endPodsForShutdown(ctx context.Context, stages shutdown.Stages
 	k.setShuttingDown(true, "Shutdown manager detected shutdown event")
 	workers := slices.DeleteFunc(k.workers.listWorkers(), func(w *podWorker) bool {
 		pod, admitted := w.allocatedPod()
-		return !admitted || hasFinalPhase(pod)
+		return !admitted || hasEnded(pod)
 	})
 	for i, stage := range stages {
 		var ending []*podWorker
@@ -83,7 +83,7 @@ func (k *Kubelet) endPodsForShutdown(ctx context.Context, stages shutdown.Stages
 		}
 		waitForAll(ctx, stage.Grace, ending, (*podWorker).hasStopped)
 	}
-	waitForAll(ctx, finalStatusWait, workers, func(w *podWorker) bool { return hasFinalPhase(w.currentPod()) || !k.workers.hasWorker(w.uid) })
+	waitForAll(ctx, finalStatusWait, workers, func(w *podWorker) bool { return hasEnded(w.currentPod()) || !k.workers.hasWorker(w.uid) })
 }
 
 // waitForAll returns when done holds for all workers, or after the time.

@@ -189,7 +189,7 @@ func (s *staticPods) syncPods(ctx context.Context, resume bool) {
 
 // addWorker starts the worker of a static pod; gone has it end the pod.
 func (s *staticPods) addWorker(pod *corev1.Pod, gone bool) {
-	if m := s.mirrors.findMirror(pod); m != nil && !hasFinalPhase(m) {
+	if m := s.mirrors.findMirror(pod); m != nil && !hasEnded(m) {
 		class := pod.Status.QOSClass // which names its cgroup
 		pod = withStatus(pod, &m.Status)
 		pod.Status.QOSClass = class
@@ -253,9 +253,4 @@ func withStatus(pod *corev1.Pod, status *corev1.PodStatus) *corev1.Pod {
 	out := *pod
 	out.Status = *status
 	return &out
-}
-
-// hasFinalPhase reports whether the pod's phase is final.
-func hasFinalPhase(pod *corev1.Pod) bool {
-	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }

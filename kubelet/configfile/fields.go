@@ -15,7 +15,6 @@ const honoured = ""
 
 // The reasons that several fields have.
 const (
-	notBuilt      = "not built"
 	ownAuthority  = "the mesh issues and renews the node's certificates"
 	alwaysChecked = "the node API always authenticates and authorizes as the mesh's API does"
 	ownCgroups    = "a peer makes its cgroups itself, below --cgroup-parent"
