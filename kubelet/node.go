@@ -259,7 +259,7 @@ func (n *nodeSyncer) newNode() *corev1.Node {
 	return node
 }
 
-// setLabelsAndCIDRs adds missing labels, pod CIDRs and the provider's id, and
+// setLabelsAndCIDRs adds missing labels, annotations, pod CIDRs and the provider's id, and
 // reports whether it changed anything.
 func (n *nodeSyncer) setLabelsAndCIDRs(node *corev1.Node) bool {
 	want := maps.Clone(n.cfg.Labels)
@@ -278,6 +278,11 @@ func (n *nodeSyncer) setLabelsAndCIDRs(node *corev1.Node) bool {
 			node.Labels[k] = v
 			changed = true
 		}
+	}
+	// Upstream's kubelet always says this. Programs count on it: Flannel crashes on a Node without annotations.
+	if key := "volumes.kubernetes.io/controller-managed-attach-detach"; node.Annotations[key] == "" {
+		metav1.SetMetaDataAnnotation(&node.ObjectMeta, key, "true")
+		changed = true
 	}
 	if id := n.cfg.Settings.ProviderID; node.Spec.ProviderID == "" && id != "" {
 		node.Spec.ProviderID, changed = id, true
