@@ -48,7 +48,7 @@ func TestConformanceWithIPVS(t *testing.T) {
 		{Name: "up", Script: "skein lab up --peers 3 --set proxy-mode=ipvs,monitoring=false,logging=false,dashboard=false"},
 		{Name: "images", Script: onEachPeer + "skein image import --here /images.tar; done; rm /images.tar"},
 		{Name: "the suite runs", Script: "echo " + kubeconfigLine + "$(base64 -w 0 $(skein lab kubeconfig)); sh </dev/console || true"},
-		{Name: "connections have passed IPVS", Script: onEachPeer + "awk 'NR == 3 { print $1 }' /proc/net/ip_vs_stats; done | tee /dev/stderr | grep -qvx 0"},
+		{Name: "connections have passed IPVS", Script: onEachPeer + "awk 'NR == 3 { print $1 }' /proc/net/ip_vs_stats; done | grep -vx 0"},
 		{Name: "what was said", Always: true, Script: "grep -E 'WARN|ERROR' /var/lib/skein-lab/*/skein.log | tail -n 60 | cut -c1-400"},
 	}
 	keyboard, keys, err := os.Pipe()
