@@ -78,12 +78,13 @@ type killState struct {
 //
 // There is no way back: a restart policy acts only inside planRunning.
 type Machine struct {
-	crashBackoff     map[string]backoff     // by container name
-	countedExits     map[string]string      // by container name: the id whose exit is in crashBackoff, so that it counts once
-	failedSteps      map[string]*failedStep // by container name; "" is the sandbox
-	kills            map[string]killState   // by container id
-	stoppedSandboxes map[string]bool        // sandbox ids
-	graceEnd         time.Time              // end of the grace period; zero until the pod is stopped
+	crashBackoff     map[string]backoff                 // by container name
+	countedExits     map[string]string                  // by container name: the id whose exit is in crashBackoff, so that it counts once
+	failedSteps      map[string]*failedStep             // by container name; "" is the sandbox
+	kills            map[string]killState               // by container id
+	stoppedSandboxes map[string]bool                    // sandbox ids
+	removedExits     map[string]*corev1.ContainerStatus // by container name: what planRestartAll has removed
+	graceEnd         time.Time                          // end of the grace period; zero until the pod is stopped
 	cleaned          bool
 	volumesReleased  bool
 	restartingAll    bool // see planRestartAll
@@ -100,6 +101,7 @@ func New() *Machine {
 		failedSteps:      map[string]*failedStep{},
 		kills:            map[string]killState{},
 		stoppedSandboxes: map[string]bool{},
+		removedExits:     map[string]*corev1.ContainerStatus{},
 	}
 }
 

@@ -50,6 +50,7 @@ func (v *planner) planRestartAll() bool {
 	if v.killContainers("Container "+cause.Name+" exited, all containers will be restarted", 0) {
 		return true
 	}
+	v.rememberExits()
 	for i := range v.in.Containers {
 		if c := &v.in.Containers[i]; c.Name != cause.Name && v.isInitOrRegular(c.Name) {
 			v.addAction(Action{Op: Remove, ID: c.ID, Name: c.Name})
@@ -65,6 +66,18 @@ func (v *planner) planRestartAll() bool {
 		v.machine.crashBackoff[cause.Name] = v.machine.crashBackoff[cause.Name].nextBackoff(v.now, backoffForget)
 	}
 	return true
+}
+
+// rememberExits keeps the statuses of the exited containers before they are removed. Only
+// the latest status of a pod is written, so the API may never see them.
+func (v *planner) rememberExits() {
+	for _, s := range v.containers {
+		if c := v.latest[s.Name]; c != nil && c.State == Exited {
+			st := v.containerStatus(s, "", v.isInit(s.Name))
+			st.State = corev1.ContainerState{Terminated: v.terminatedState(c)}
+			v.machine.removedExits[s.Name] = &st
+		}
+	}
 }
 
 // isInitOrRegular reports whether the name is that of an init or regular

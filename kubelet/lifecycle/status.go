@@ -101,18 +101,20 @@ func (v *planner) setAddresses(st *corev1.PodStatus) {
 	}
 }
 
-// reportedStatus returns the container's status in the API, or nil.
+// reportedStatus returns the container's status in the API, or nil. For one that a
+// restart of all has removed it is its last, until the API shows its successor.
 func (v *planner) reportedStatus(name string) *corev1.ContainerStatus {
+	removed := v.machine.removedExits[name]
 	for _, list := range [][]corev1.ContainerStatus{
 		v.pod.Status.ContainerStatuses, v.pod.Status.InitContainerStatuses, v.pod.Status.EphemeralContainerStatuses,
 	} {
 		for i := range list {
-			if list[i].Name == name {
+			if list[i].Name == name && (removed == nil || list[i].RestartCount > removed.RestartCount) {
 				return &list[i]
 			}
 		}
 	}
-	return nil
+	return removed
 }
 
 // isStarted reports whether the container has finished its postStart hook and
