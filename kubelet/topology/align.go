@@ -100,6 +100,7 @@ func NewAligner(cfg Config, providers ...Provider) (*Aligner, error) {
 
 // Admit has all providers allocate for the pod, and returns why the node rejects it, or nil.
 func (a *Aligner) Admit(ctx context.Context, pod *corev1.Pod) *lifecycle.Rejection {
+	a.Release(pod.UID) // what it got from a kubelet that was killed before it could start it
 	err := a.allocatePod(ctx, pod)
 	if err == nil {
 		return nil
