@@ -44,7 +44,10 @@ func (k *Kubelet) checkResize(w *podWorker, before, pod *corev1.Pod) *lifecycle.
 	if k.specNode().ResizesSwap(before, pod) {
 		return &lifecycle.Rejection{Reason: corev1.PodReasonInfeasible, Message: "In-place resize of containers with swap is not supported."}
 	}
-	if why := cmp.Or(k.pinned.CheckResize(before, pod), admission.CheckResize(pod, k.admissionNodeFor(w))); why != nil || !admission.Grows(before, pod) {
+	if why := k.pinned.CheckResize(before, pod); why != nil || !admission.Grows(before, pod) {
+		return why // what takes no more is granted, also where pods have more than is allocatable now
+	}
+	if why := admission.CheckResize(pod, k.admissionNodeFor(w)); why != nil {
 		return why
 	}
 	own := admission.Resize{Pod: pod, Since: cmp.Or(w.deferredResize().Since, time.Now())}
