@@ -3,9 +3,11 @@ package kubelet
 import (
 	"context"
 	"sync"
+	"time"
 
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
+	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/kubelet/localapi"
 	"skein.dev/skein/kubelet/plugin"
 )
@@ -35,10 +37,24 @@ func (k *Kubelet) serveSockets(ctx context.Context, wg *sync.WaitGroup) {
 		"pod-resources":  func() error { return resources.Run(ctx, k.cfg.RootDir) },
 		"pods-api":       func() error { return k.podsAPI.Run(ctx, k.cfg.RootDir) },
 	} {
-		wg.Go(func() {
-			if err := serve(); err != nil {
-				k.log.ErrorContext(ctx, "socket not served", "name", name, "err", err)
-			}
-		})
+		wg.Go(func() { k.keepServing(ctx, name, serve) })
+	}
+}
+
+// The pause before a socket that has failed is made again doubles each time.
+const (
+	socketRetry    = 250 * time.Millisecond
+	socketRetryMax = time.Minute
+)
+
+// keepServing calls serve until ctx ends: a disk that was full at the start may have room later.
+func (k *Kubelet) keepServing(ctx context.Context, name string, serve func() error) {
+	for pause := socketRetry; ; pause = min(2*pause, socketRetryMax) {
+		if err := serve(); err != nil && pause == socketRetry {
+			k.log.ErrorContext(ctx, "socket not served", "name", name, "err", err)
+		}
+		if sleep.For(ctx, pause) != nil {
+			return
+		}
 	}
 }
