@@ -101,14 +101,17 @@ func (n *nodeSyncer) run(ctx context.Context) {
 	for {
 		answers := n.checkRuntime(ctx)
 		short := n.evictions.observeSignals(ctx, answers)
-		err := n.syncNode(ctx) // before reclaiming, so that no new pod is scheduled here meanwhile
+		// Evictions must go on while the API does not answer.
+		writeCtx, cancel := context.WithTimeout(ctx, nodePeriod)
+		err := n.syncNode(writeCtx) // before reclaiming, so that no new pod is scheduled here meanwhile
 		if err == nil {
 			if !started {
 				started = true
 				n.evictions.recordNodeEvent(nodestatus.Event{Type: corev1.EventTypeNormal, Reason: "Starting", Message: "The kubelet has started"})
 			}
-			err = n.renewLease(ctx)
+			err = n.renewLease(writeCtx)
 		}
+		cancel()
 		if answers { // it knows the images and what pods use
 			n.evictions.reclaimResources(ctx, short)
 		}
