@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/component-helpers/resource"
 
 	"skein.dev/skein/kubelet/cgroup"
 	"skein.dev/skein/kubelet/configfile"
@@ -78,7 +79,15 @@ func (k *Kubelet) enforceReservations(ctx context.Context) error {
 			return fmt.Errorf("enforce %s: %w", c.key, err)
 		}
 	}
-	return k.evictions.limitAllPods()
+	r := k.evictions
+	r.sparesPods = k.allPodsMemory() > 0 && len(k.cgroups.Pods()) > 0 && !k.cgroups.HasMemoryLimit(k.allPodsCgroup(), k.node.machine.memory)
+	if r.sparesPods {
+		k.log.InfoContext(ctx, "pods from before get a common limit of memory once they fit into what is allocatable")
+	}
+	if err := r.limitAllPods(); err != nil { // cgroup v1 refuses while it cannot reclaim enough
+		k.log.WarnContext(ctx, "pods not limited yet", "err", err)
+	}
+	return nil
 }
 
 // allPodsCgroup returns the path of the cgroup that has all pods.
@@ -101,6 +110,9 @@ func (r *evictionManager) limitAllPods() error {
 		return nil
 	}
 	k := r.k
+	if r.sparesPods = r.sparesPods && !k.fitAllPods(); r.sparesPods {
+		return nil
+	}
 	l := cgroup.Limits{MemoryBytes: cmp.Or(k.allPodsMemory(), k.node.machine.memory), Swap: k.chooseSwap()}
 	if s, ok := r.readPodsMemory(); ok && s.Available <= 0 {
 		return nil
@@ -110,13 +122,30 @@ func (r *evictionManager) limitAllPods() error {
 	return err
 }
 
+// fitAllPods reports whether the pods neither request nor use more memory than is allocatable.
+func (k *Kubelet) fitAllPods() bool {
+	if !k.workers.started.Load() {
+		return false
+	}
+	var requested int64
+	for _, w := range k.workers.listWorkers() {
+		if pod, admitted := w.allocatedPod(); admitted && !hasEnded(pod) {
+			requests := resource.PodRequests(pod, resource.PodResourcesOptions{})
+			requested += requests.Memory().Value()
+		}
+	}
+	used, _ := k.cgroups.ReadMemoryInUse(k.allPodsCgroup()) // what cannot be measured cannot be limited
+	allocatable := k.node.nodeAllocatable()
+	return max(requested, used) <= allocatable.Memory().Value()
+}
+
 // readPodsMemory measures what the pods leave of their common limit, if they have one.
 func (r *evictionManager) readPodsMemory() (pressure.Sample, bool) {
 	limit := r.k.allPodsMemory()
-	if limit == 0 {
+	if limit == 0 || r.sparesPods {
 		return pressure.Sample{}, false
 	}
-	used, err := r.k.cgroups.ReadWorkingSet(r.k.allPodsCgroup())
+	used, err := r.k.cgroups.ReadMemoryInUse(r.k.allPodsCgroup())
 	return pressure.Sample{Available: max(limit-used, 0), Capacity: limit}, err == nil
 }
 

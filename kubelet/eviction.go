@@ -33,6 +33,9 @@ type evictionManager struct {
 	lastEvictedAt time.Time
 	hasSpare      bool // the spare file has been made
 	podsLimited   bool // all pods together have their limits
+	// sparesPods is set while pods that were started without a common limit do not fit into
+	// it: an upgrade must not end them. Only the machine's own memory counts then.
+	sparesPods bool
 
 	mu         sync.Mutex // guards the fields below
 	conditions []corev1.NodeConditionType

@@ -57,7 +57,7 @@ func (w *podWorker) actuateResize(ctx context.Context, pod *corev1.Pod, a lifecy
 // resizePodCgroup gives the pod's cgroup its final limits, which ends the resize.
 func (w *podWorker) resizePodCgroup(pod *corev1.Pod) error {
 	n := w.k.specNode()
-	used, _ := w.k.cgroups.ReadWorkingSet(spec.CgroupParent(n.CgroupRoot, pod)) // what cannot be measured cannot be limited
+	used, _ := w.k.cgroups.ReadMemoryInUse(spec.CgroupParent(n.CgroupRoot, pod)) // what cannot be measured cannot be limited
 	if err := checkMemoryFits("pod", spec.PodResources(pod).MemoryLimitInBytes, used); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package cgroup
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -10,26 +11,45 @@ import (
 	"strconv"
 )
 
-// ReadWorkingSet returns the bytes that the cgroup at path uses, without the cached files that
-// the kernel would take back first.
-func (t *Tree) ReadWorkingSet(path string) (int64, error) {
-	unified := t.Unified()
-	i := slices.IndexFunc(t.hierarchies, func(h hierarchy) bool { return unified || slices.Contains(h.controllers, "memory") })
-	if i < 0 {
-		return 0, errors.New("read memory of a cgroup: no hierarchy has the controller")
+// ReadMemoryInUse returns the bytes that the cgroup at path uses, without the caches that the
+// kernel would take back. Upstream's working set counts files that were read twice, and so
+// evicts a database for its cache.
+func (t *Tree) ReadMemoryInUse(path string) (int64, error) {
+	usageFile, caches := "memory.usage_in_bytes", []string{"total_inactive_file", "total_active_file"}
+	if t.Unified() {
+		usageFile, caches = "memory.current", []string{"inactive_file", "active_file", "slab_reclaimable"}
 	}
-	usageFile, inactiveKey := "memory.usage_in_bytes", "total_inactive_file "
-	if unified {
-		usageFile, inactiveKey = "memory.current", "inactive_file "
-	}
-	dir := filepath.Join(t.hierarchies[i].dir, path)
-	usage, usageErr := os.ReadFile(filepath.Join(dir, usageFile))
-	stat, statErr := os.ReadFile(filepath.Join(dir, "memory.stat"))
-	if err := errors.Join(usageErr, statErr); err != nil {
+	usage, usageErr := t.readMemoryFile(path, usageFile)
+	stat, statErr := t.readMemoryFile(path, "memory.stat")
+	if err := cmp.Or(usageErr, statErr); err != nil {
 		return 0, fmt.Errorf("read memory of cgroup %s: %w", path, err)
 	}
-	_, inactive, _ := bytes.Cut(stat, []byte("\n"+inactiveKey))
-	return max(parseFirstLine(usage)-parseFirstLine(inactive), 0), nil
+	used := parseFirstLine(usage)
+	for _, key := range caches {
+		_, cached, _ := bytes.Cut(stat, []byte("\n"+key+" "))
+		used -= parseFirstLine(cached)
+	}
+	return max(used, 0), nil
+}
+
+// HasMemoryLimit reports whether the cgroup at path is limited to so many bytes, or fewer.
+func (t *Tree) HasMemoryLimit(path string, most int64) bool {
+	name := "memory.limit_in_bytes"
+	if t.Unified() {
+		name = "memory.max"
+	}
+	text, _ := t.readMemoryFile(path, name) // a missing controller cannot limit
+	limit := parseFirstLine(text)
+	return limit > 0 && limit <= most
+}
+
+// readMemoryFile returns a control file of the memory controller.
+func (t *Tree) readMemoryFile(path, name string) ([]byte, error) {
+	i := slices.IndexFunc(t.hierarchies, func(h hierarchy) bool { return t.Unified() || slices.Contains(h.controllers, "memory") })
+	if i < 0 {
+		return nil, errors.New("no hierarchy has the controller")
+	}
+	return os.ReadFile(filepath.Join(t.hierarchies[i].dir, path, name))
 }
 
 // parseFirstLine returns the number in the first line, 0 if there is none.
