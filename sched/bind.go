@@ -2,6 +2,7 @@ package sched
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -19,9 +20,7 @@ const callTimeout = 15 * time.Second
 // It reports whether the pod is known to be bound.
 func (s *session) bindPod(ctx context.Context, qp *queuedPod, pod *corev1.Pod, node string) bool {
 	kit := &s.scheduler.cfg.Kit
-	call, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	err := s.createBinding(call, pod, node)
+	err := s.createBinding(ctx, pod, node)
 	if err == nil {
 		s.scheduler.metrics.recordAttempt(qp, resultScheduled)
 		s.mu.Lock()
@@ -36,6 +35,17 @@ func (s *session) bindPod(ctx context.Context, qp *queuedPod, pod *corev1.Pod, n
 		s.forgetAssumed(ctx, qp, pod, node, err)
 	}
 	return false
+}
+
+// isBound asks the API whether the pod has a node. One that is gone has none.
+func (s *session) isBound(ctx context.Context, pod *corev1.Pod) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	live, err := s.scheduler.cfg.Kit.Client.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
+	if err != nil && !apierrors.IsNotFound(err) {
+		return false, fmt.Errorf("read pod: %w", err)
+	}
+	return err == nil && live.UID == pod.UID && live.Spec.NodeName != "", nil
 }
 
 // forgetAssumed undoes an assumption after a failed binding. The request may
@@ -72,8 +82,8 @@ func (s *session) forgetAssumed(ctx context.Context, qp *queuedPod, pod *corev1.
 // parkPod reports why a pod waits, until an event may undo the refusal by one of the rules.
 func (s *session) parkPod(ctx context.Context, qp *queuedPod, pod *decide.PodInfo, message string, rules []string) {
 	s.scheduler.metrics.recordAttempt(qp, resultUnschedulable)
-	if message != qp.lastMessage {
-		qp.lastMessage, qp.reported = message, s.reportUnschedulable(ctx, pod.Object, message)
+	if qp.reportFailed.Swap(false) || message != qp.lastMessage {
+		qp.lastMessage, qp.reported = message, s.reportUnschedulable(ctx, qp, pod.Object, message)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,13 +93,14 @@ func (s *session) parkPod(ctx context.Context, qp *queuedPod, pod *decide.PodInf
 
 // reportUnschedulable records the event and the condition for a pod that no node
 // fits, without holding up the loop. The channel is closed after that, unless ctx ends.
-func (s *session) reportUnschedulable(ctx context.Context, pod *corev1.Pod, message string) <-chan struct{} {
+func (s *session) reportUnschedulable(ctx context.Context, qp *queuedPod, pod *corev1.Pod, message string) <-chan struct{} {
 	done := make(chan struct{})
 	s.runAsync(ctx, func() {
 		defer close(done)
 		s.scheduler.cfg.Kit.Recorder.Eventf(pod, nil, corev1.EventTypeWarning, "FailedScheduling", "Scheduling", "%s", message)
 		if err := s.patchUnschedulable(ctx, pod, message); err != nil && ctx.Err() == nil {
 			s.scheduler.cfg.Kit.Log.WarnContext(ctx, "writing the pod's condition failed", "pod", podKey(pod), "err", err)
+			qp.reportFailed.Store(true) // the next attempt writes it: autoscalers wait for it
 		}
 	})
 	return done

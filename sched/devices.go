@@ -2,6 +2,7 @@ package sched
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"time"
 
@@ -72,6 +73,8 @@ func parseRevision(resourceVersion string) uint64 {
 	return n
 }
 
+var errDevicesUnseen = errors.New("the scheduler has not yet seen all devices that the one before it has allocated")
+
 // checkDevices notes in pod what it claims, if anything. It returns why the pod cannot be decided on now.
 func (s *session) checkDevices(ctx context.Context, pod *decide.PodInfo) (blocked string) {
 	source := s.scheduler.devices
@@ -80,7 +83,7 @@ func (s *session) checkDevices(ctx context.Context, pod *decide.PodInfo) (blocke
 	}
 	if source.claimRevision() < s.assignedAt { // other pods do not wait that long: their kubelet refuses what is too much
 		s.requeueFor(deviceChanged)
-		return "the scheduler has not yet seen all devices that the one before it has allocated"
+		return errDevicesUnseen.Error()
 	}
 	inventory := source.takeInventory(&s.holds, searchTime)
 	inventory.Progress = s.progress
@@ -101,6 +104,13 @@ func (s *session) holdDevices(pod *decide.PodInfo, node string) *devices.Placeme
 		s.holds.Add(placement)
 	}
 	return placement
+}
+
+// reviewHolds wakes the pods that wait for devices which were held in doubt until now.
+func (s *session) reviewHolds(now time.Time) {
+	if s.holds.EndDoubts(now) {
+		s.requeueFor(deviceChanged)
+	}
 }
 
 // awaitsClaims reports whether claims are still to be made from the pod's templates. Like a gated

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/sched/decide"
@@ -131,6 +132,7 @@ func (s *session) dropNode(obj any) {
 		s.mu.Lock()
 		s.cluster.RemoveNode(n.Name)
 		s.mu.Unlock()
+		s.requeueFor(podPlaced) // its topology domain, and its pods, no longer count
 	}
 }
 
@@ -202,7 +204,7 @@ func (s *session) addAssignedPod(was, p *corev1.Pod) {
 	if fresh || own || (was != nil && !equality.Semantic.DeepEqual(was.Labels, p.Labels)) {
 		s.requeueFor(podPlaced)
 	}
-	if was != nil && was.Generation != p.Generation { // resized in place: it may request less now
+	if was != nil && !sameRequests(was, p) { // resized in place: it may take less now
 		s.requeueFor(podGone)
 	}
 }
@@ -213,17 +215,12 @@ func sameScheduledPod(a, b *corev1.Pod) bool {
 	return a.Generation == b.Generation && (a.DeletionTimestamp == nil) == (b.DeletionTimestamp == nil) &&
 		equality.Semantic.DeepEqual(a.Labels, b.Labels) &&
 		equality.Semantic.DeepEqual(a.Spec, b.Spec) &&
-		a.Status.ObservedGeneration == b.Status.ObservedGeneration &&
-		equality.Semantic.DeepEqual(allocatedResources(a), allocatedResources(b))
+		sameRequests(a, b)
 }
 
-// allocatedResources returns what the kubelet has allocated to each container.
-func allocatedResources(p *corev1.Pod) []corev1.ResourceList {
-	out := make([]corev1.ResourceList, 0, len(p.Status.ContainerStatuses))
-	for i := range p.Status.ContainerStatuses {
-		out = append(out, p.Status.ContainerStatuses[i].AllocatedResources)
-	}
-	return out
+// sameRequests reports whether two versions of a pod take the same amounts, which its status decides too.
+func sameRequests(a, b *corev1.Pod) bool {
+	return maps.EqualFunc(decide.RequestsOf(a), decide.RequestsOf(b), resource.Quantity.Equal)
 }
 
 // addPendingPod queues a pod that has no node, if this scheduler is responsible

@@ -56,7 +56,7 @@ func TestBoundPodIsCountedAnewOnlyWhenItUsesSomethingElse(t *testing.T) {
 			p.Status.ContainerStatuses[0].AllocatedResources = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("2")}
 		}, false},
 	} {
-		before := &corev1.Pod{Status: corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{
+		before := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{}}}, Status: corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{
 			AllocatedResources: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("1")},
 		}}}}
 		after := before.DeepCopy()

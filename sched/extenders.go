@@ -2,6 +2,7 @@ package sched
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -98,13 +99,41 @@ func (s *session) createBinding(ctx context.Context, pod *corev1.Pod, node strin
 			continue
 		}
 		err := e.Bind(ctx, pod, node)
+		if err == nil {
+			err = s.confirmBinding(ctx, pod)
+		}
 		if err == nil || !e.Ignorable {
 			return err
 		}
 		s.scheduler.cfg.Kit.Log.WarnContext(ctx, "extender failed, binding without it", "pod", podKey(pod), "err", err)
 	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout) // its own: an extender may have used up as much
+	defer cancel()
 	return s.scheduler.cfg.Kit.Client.CoreV1().Pods(pod.Namespace).Bind(ctx, &corev1.Binding{
 		ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID},
 		Target:     corev1.ObjectReference{Kind: "Node", Name: node},
 	}, metav1.CreateOptions{})
+}
+
+var errBindingNotMade = errors.New("the extender has answered that it bound the pod, which has no node")
+
+// confirmBinding checks an extender's word. Else a pod that it has not bound would hold its room
+// and never be tried again.
+func (s *session) confirmBinding(ctx context.Context, pod *corev1.Pod) error {
+	bound, err := s.isBound(ctx, pod)
+	if err == nil && !bound {
+		return errBindingNotMade
+	}
+	return err
+}
+
+// bindsByExtender reports whether an extender binds some pods.
+func (s *session) bindsByExtender() bool {
+	all := s.config.Load().Extenders
+	for i := range all {
+		if all[i].BindVerb != "" {
+			return true
+		}
+	}
+	return false
 }

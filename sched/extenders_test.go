@@ -56,6 +56,7 @@ func newExtender(t *testing.T) *httptest.Server {
 	})
 	answer("score", func(extenderv1.ExtenderArgs) any { return extenderv1.HostPriorityList{{Host: "small", Score: 10}} })
 	answer("bind", func(extenderv1.ExtenderArgs) any { return extenderv1.ExtenderBindingResult{Error: "not today"} })
+	answer("pretend", func(extenderv1.ExtenderArgs) any { return extenderv1.ExtenderBindingResult{} })
 	mux.HandleFunc("POST /hang", func(http.ResponseWriter, *http.Request) { <-t.Context().Done() })
 	server := httptest.NewTLSServer(mux)
 	t.Cleanup(server.Close)
@@ -74,6 +75,7 @@ func TestExtendersHaveTheirSay(t *testing.T) {
 		{"its reasons reach the user", "filterVerb: none, nodeCacheCapable: true", "", "3 no licence"},
 		{"its scores count", "prioritizeVerb: score, weight: 1", "", "to small"},
 		{"it binds", "bindVerb: bind", "", "bind: not today"},
+		{"its word that it has bound is checked", "bindVerb: pretend", "", "which has no node"},
 		{"one that hangs keeps the pod waiting", "filterVerb: hang, httpTimeout: 50ms", "", "deadline exceeded"},
 		{"unless it may be ignored", "filterVerb: missing, ignorable: true", "", "to big"},
 		{"it is not asked about other pods", "filterVerb: filter, " + devices, "", "to big"},

@@ -48,7 +48,8 @@ func (s *session) scheduleMember(ctx context.Context, qp *queuedPod, pod *decide
 		pods = c.waiting
 	}
 	switch {
-	case !slices.Contains(c.waiting, qp): // it is being deleted, or somebody has bound it
+	case !slices.Contains(c.waiting, qp), s.undoing[g.key()]: // an event of the pod is under way, or the others' deletion
+		s.queue.requeueWithBackoff(qp, time.Now())
 		s.mu.Unlock()
 	case missing <= 0 && len(c.nodes) > 0 && g.topologyKey() == "":
 		s.mu.Unlock()
@@ -84,16 +85,12 @@ func (s *session) holdMember(ctx context.Context, qp *queuedPod, pod *decide.Pod
 
 // releaseRoom gives the nodes and devices that are kept for pods to whoever waits for them.
 func (s *session) releaseRoom(ctx context.Context, pods []*decide.PodInfo) {
-	released := false
 	for _, p := range pods {
-		released = s.setNomination(ctx, p, "") || released
+		s.releaseNomination(ctx, p)
 		if request, ok := p.Devices.(*devices.Request); ok {
 			request.GiveUpClaims()
 			s.releaseUnusable(ctx, p)
 		}
-	}
-	if released {
-		s.requeueFor(podGone)
 	}
 }
 
@@ -125,8 +122,12 @@ func (s *session) scheduleGang(ctx context.Context, a *gangAttempt) {
 		if a.claims[p.Object.UID], p.Blocked = s.scheduler.checkClaims(p); p.Blocked == "" {
 			p.Blocked = s.checkDevices(ctx, p)
 		}
-		// Which nodes fit depends on the pods before it, so extenders are asked about all.
-		if err := s.askExtenders(ctx, p, a.snapshot.Nodes); err != nil {
+		s.progress()
+		err := errDevicesUnseen // the room that the last scheduler has kept for the gang stays so
+		if p.Blocked != err.Error() {
+			err = s.askExtenders(ctx, p, a.snapshot.Nodes) // about all: which nodes fit depends on the pods before it
+		}
+		if err != nil {
 			for _, p := range a.Pods {
 				s.retryAfterError(a.queued[p.Object.UID], p.Object, err)
 			}

@@ -186,13 +186,19 @@ func (s *session) reviewGroupLocked(ctx context.Context, key string, now time.Ti
 	c, binding := s.takeCensusLocked(g), apimeta.FindStatusCondition(g.Status.Conditions, bindingCondition)
 	complete := len(c.bound)+c.succeeded >= g.minCount()
 	switch {
+	case s.undoing[key]:
 	case complete && markScheduled(&g.Status.DeepCopy().Conditions):
 		return func() { s.warnOfGroupError(ctx, g, s.updateGroupConditions(ctx, g, markScheduled)) }
 	case binding == nil:
 		delete(s.unsettled, key)
 	case c.assumed == 0 && now.Sub(s.unsettled[key]) >= maxBindingTime:
-		s.unsettled[key] = now
-		return func() { s.warnOfGroupError(ctx, g, s.undoBindings(ctx, g, c.bound, binding.LastTransitionTime)) }
+		s.unsettled[key], s.undoing[key] = now, true
+		return func() {
+			s.warnOfGroupError(ctx, g, s.undoBindings(ctx, g, c.bound, binding.LastTransitionTime))
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			delete(s.undoing, key)
+		}
 	}
 	return nil
 }

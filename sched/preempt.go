@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	schedulingv1beta1 "k8s.io/api/scheduling/v1beta1"
@@ -28,7 +29,7 @@ func (s *session) preemptFor(ctx context.Context, pod *decide.PodInfo, snap *dec
 	if found.Node == "" {
 		d.Preemption = found.Message
 		if found.Eligible {
-			s.setNomination(ctx, pod, "")
+			s.releaseNomination(ctx, pod)
 		}
 		return d
 	}
@@ -94,6 +95,13 @@ func (s *session) setNomination(ctx context.Context, pod *decide.PodInfo, node s
 	return true
 }
 
+// releaseNomination gives the room that is kept for a pod to whoever waits for it.
+func (s *session) releaseNomination(ctx context.Context, pod *decide.PodInfo) {
+	if s.setNomination(ctx, pod, "") {
+		s.requeueFor(podGone)
+	}
+}
+
 // evictVictims deletes pods for one of higher priority, and marks the groups that go as a whole.
 func (s *session) evictVictims(ctx context.Context, pod *corev1.Pod, victims []*decide.PodInfo) {
 	s.scheduler.metrics.victims.Observe(float64(len(victims)))
@@ -118,6 +126,7 @@ func (s *session) evictVictims(ctx context.Context, pod *corev1.Pod, victims []*
 			kit := &s.scheduler.cfg.Kit
 			if err := s.disruptPod(ctx, v.Object, corev1.PodReasonPreemptionByScheduler, why); err != nil && ctx.Err() == nil {
 				kit.Log.WarnContext(ctx, "preempting failed", "pod", podKey(v.Object), "err", err)
+				s.requeueFor(podGone) // no end of the victim will wake the pod
 				return
 			}
 			kit.Log.InfoContext(ctx, "pod preempted", "pod", podKey(v.Object), "for", podKey(pod), "node", node)
@@ -150,15 +159,31 @@ func (s *session) disruptPod(ctx context.Context, pod *corev1.Pod, reason, messa
 // runAsync runs do in a goroutine, of which there are at most Config.Binds.
 // Requests to the API go here, so that the loop does not wait for them.
 func (s *session) runAsync(ctx context.Context, do func()) {
-	select {
-	case s.asyncSlots <- struct{}{}:
-	case <-ctx.Done():
+	if !s.takeAsyncSlot(ctx) {
 		return
 	}
 	s.asyncCalls.Go(func() {
 		defer func() { <-s.asyncSlots }()
 		do()
 	})
+}
+
+// takeAsyncSlot waits for a slot, and returns false if ctx ends first. If this peer's API hangs the
+// role had better move; an extender would hang for the next holder too.
+func (s *session) takeAsyncSlot(ctx context.Context) bool {
+	for {
+		select {
+		case s.asyncSlots <- struct{}{}:
+			s.progress() // one attempt of a gang may start thousands of requests
+			return true
+		case <-ctx.Done():
+			return false
+		case <-time.After(Heartbeat):
+			if s.bindsByExtender() {
+				s.progress()
+			}
+		}
+	}
 }
 
 // patchStatus patches the pod's status, if it is still the pod with this UID.

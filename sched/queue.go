@@ -3,6 +3,7 @@ package sched
 import (
 	"cmp"
 	"container/heap"
+	"sync/atomic"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -18,7 +19,7 @@ type clusterEvent int
 const (
 	nodeChanged clusterEvent = iota // a node was added, or changed in what a rule looks at
 	podGone                         // a bound pod ended or requests less
-	podPlaced                       // a pod was placed or its labels changed
+	podPlaced                       // a pod was placed or its labels changed, or a node is gone
 	volumeChanged
 	namespaceChanged
 	deviceChanged   // a ResourceClaim, a ResourceSlice or a DeviceTaintRule
@@ -67,6 +68,8 @@ type queuedPod struct {
 	reported           <-chan struct{} // closed once lastMessage is in the pod's status; nil: none was written
 	refused            bool            // its last attempt found no node
 	overtaken          bool            // by an earlier deadline, since its last attempt
+	changed            bool            // since its last attempt began
+	reportFailed       atomic.Bool     // lastMessage is not in the pod's status after all
 	panics             int
 	eventsSeen         [eventKinds]uint64 // eventCounts when it was popped
 	subqueue           subqueue
@@ -124,7 +127,7 @@ func (q *queue) addPod(p *decide.PodInfo, now time.Time) {
 		q.moveToActive(qp)
 		return
 	}
-	qp.pod = p
+	qp.pod, qp.changed = p, true
 	switch qp.subqueue {
 	case activeQueue:
 		heap.Fix(&q.active, qp.heapIndex)
@@ -196,7 +199,7 @@ func (q *queue) popNext(now time.Time) (*queuedPod, time.Duration) {
 // takePod begins an attempt for a pod, wherever it waits.
 func (q *queue) takePod(qp *queuedPod, now time.Time) {
 	q.leaveSubqueue(qp)
-	qp.refused, qp.overtaken = false, false
+	qp.refused, qp.overtaken, qp.changed = false, false, false
 	qp.attempts++
 	qp.poppedAt = now
 	if qp.attempts == 1 {
@@ -226,7 +229,7 @@ func (q *queue) requeueWithBackoff(qp *queuedPod, now time.Time) {
 
 // addUnschedulable puts a pod in flight that no node fits among the
 // unschedulable ones, with the rules that refused it. Events since popNext
-// count: if one of them may help, the pod goes to back-off at once.
+// count: if one of them may help, or the pod has changed, it goes to back-off at once.
 func (q *queue) addUnschedulable(qp *queuedPod, rules []string, now time.Time) {
 	if q.pods[qp.pod.Object.UID] != qp {
 		return
@@ -236,7 +239,7 @@ func (q *queue) addUnschedulable(qp *queuedPod, rules []string, now time.Time) {
 	qp.backoffUntil = now.Add(q.backoffAfter(qp.attempts))
 	qp.unschedulableSince = now
 	for c := range eventKinds {
-		if q.eventCounts[c] != qp.eventsSeen[c] && qp.mayBeHelpedBy(c) {
+		if qp.changed || q.eventCounts[c] != qp.eventsSeen[c] && qp.mayBeHelpedBy(c) {
 			qp.subqueue = backoffQueue
 			heap.Push(&q.backoff, qp)
 			return

@@ -39,7 +39,6 @@ func (s *session) reserveDevices(ctx context.Context, qp *queuedPod, p *devices.
 	case err != nil:
 		s.scheduler.metrics.recordAttempt(qp, resultError)
 		s.forgetAssumed(ctx, qp, p.Pod, node, err)
-		s.requeueFor(deviceChanged)
 	case !ready:
 		s.awaitBindingConditions(ctx, qp, p.Pod, node)
 	default:
@@ -52,7 +51,11 @@ func (s *session) reserveDevices(ctx context.Context, qp *queuedPod, p *devices.
 // binding conditions are met.
 func (s *session) writePlacement(ctx context.Context, p *devices.Placement) (ready bool, err error) {
 	var end devices.End
-	defer func() { s.holds.Release(p, end) }()
+	defer func() {
+		if s.holds.Release(p, end); err != nil { // what was not written is free again
+			s.requeueFor(deviceChanged)
+		}
+	}()
 	ready = true
 	for _, c := range p.Claims {
 		written, err := s.reserveClaim(ctx, p.Pod, c)
@@ -79,9 +82,7 @@ var (
 // reserveClaim gives a claim the allocation that was decided on, unless it has that, and reserves
 // it for the pod. It returns the claim as it is then.
 func (s *session) reserveClaim(ctx context.Context, pod *corev1.Pod, c devices.Claim) (live *resourcev1.ResourceClaim, err error) {
-	key := c.Object.Namespace + "/" + c.Object.Name
-	s.claimLocks.LockKey(key)                          // pods that share it would run into each other's conflicts
-	defer func() { _ = s.claimLocks.UnlockKey(key) }() // it cannot fail
+	defer s.lockClaim(c.Object)() // pods that share it would run into each other's conflicts
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	api := s.scheduler.cfg.Kit.Client.ResourceV1().ResourceClaims(pod.Namespace)
@@ -116,6 +117,13 @@ func (s *session) reserveClaim(ctx context.Context, pod *corev1.Pod, c devices.C
 		return err
 	})
 	return live, err
+}
+
+// lockClaim keeps this scheduler's other writes from a claim.
+func (s *session) lockClaim(claim *resourcev1.ResourceClaim) (unlock func()) {
+	key := claim.Namespace + "/" + claim.Name
+	s.claimLocks.LockKey(key)
+	return func() { _ = s.claimLocks.UnlockKey(key) } // it cannot fail
 }
 
 // isAsDecided reports whether the claim is the one that was decided on, and has those devices or
@@ -187,8 +195,19 @@ func (s *session) releaseUnusable(ctx context.Context, pod *decide.PodInfo) {
 }
 
 // releaseClaim ends the pod's reservation, and frees the devices if nobody else has one. It writes
-// only if the claim has not changed since the decision.
+// only if the claim has not changed since the decision, and the pod has got no node: a pod that has
+// its reservation is bound without a write to the claim.
 func (s *session) releaseClaim(ctx context.Context, pod *corev1.Pod, claim *resourcev1.ResourceClaim) error {
+	defer s.lockClaim(claim)()
+	s.mu.Lock()
+	assumed := s.assumed[pod.UID]
+	s.mu.Unlock()
+	if assumed {
+		return nil
+	}
+	if bound, err := s.isBound(ctx, pod); bound || err != nil { // the informer may lag
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	api := s.scheduler.cfg.Kit.Client.ResourceV1().ResourceClaims(pod.Namespace)

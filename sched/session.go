@@ -46,6 +46,7 @@ type session struct {
 
 	members   map[string]map[types.UID]*corev1.Pod // the pods of each pod group
 	unsettled map[string]time.Time                 // pod groups whose status may be due to change, and since when
+	undoing   map[string]bool                      // pod groups whose bound pods are being deleted: no further one is bound
 	deadlines map[types.UID]*deadline
 }
 
@@ -54,7 +55,8 @@ func newSession(s *Scheduler, progress func()) *session {
 		scheduler: s, progress: progress, claimLocks: keymutex.NewHashed(4 * s.cfg.Binds),
 		wake: make(chan struct{}, 1), asyncSlots: make(chan struct{}, s.cfg.Binds),
 		queue: newQueue(), cluster: decide.NewCluster(), assumed: map[types.UID]bool{},
-		members: map[string]map[types.UID]*corev1.Pod{}, unsettled: map[string]time.Time{}, deadlines: map[types.UID]*deadline{},
+		members: map[string]map[types.UID]*corev1.Pod{}, unsettled: map[string]time.Time{}, undoing: map[string]bool{},
+		deadlines: map[types.UID]*deadline{},
 	}
 	first, _ := s.loadConfig() // followConfig tells of an error
 	r.config.Store(first)
@@ -73,9 +75,8 @@ func (s *session) wakeLoop() {
 // schedulePods takes pods off the queue until ctx ends. Decisions are made one
 // after the other; only the requests to the API overlap.
 func (s *session) schedulePods(ctx context.Context) {
-	flush := time.NewTicker(30 * time.Second)
-	defer flush.Stop()
 	var reviewedAt time.Time
+	flushedAt := time.Now()
 	for ctx.Err() == nil {
 		s.progress()
 		now := time.Now()
@@ -84,8 +85,13 @@ func (s *session) schedulePods(ctx context.Context) {
 			s.followConfig(ctx)
 			s.reviewDeadlines(now)
 			s.reviewGroups(ctx, now)
+			s.reviewHolds(now)
 		}
 		s.mu.Lock()
+		if now.Sub(flushedAt) >= 30*time.Second { // also while the queue is never empty
+			flushedAt = now
+			s.queue.requeueStale(now)
+		}
 		qp, wait := s.queue.popNext(now)
 		var snap *decide.Snapshot
 		var pod *decide.PodInfo
@@ -112,10 +118,6 @@ func (s *session) schedulePods(ctx context.Context) {
 		case <-ctx.Done():
 		case <-s.wake:
 		case <-timer.C:
-		case now := <-flush.C:
-			s.mu.Lock()
-			s.queue.requeueStale(now)
-			s.mu.Unlock()
 		}
 		timer.Stop()
 	}
@@ -181,6 +183,9 @@ func (s *session) assumePodLocked(qp *queuedPod, pod *decide.PodInfo, n *decide.
 	placed, object := *pod, *pod.Object // nobody changes what the copies share
 	object.Spec.NodeName = n.Name
 	placed.Object, placed.Verdicts, placed.Devices = &object, nil, nil
+	if kept := s.cluster.NominatedNode(object.UID); kept != "" && kept != n.Name {
+		s.queue.requeueHelpedBy(podGone, time.Now())
+	}
 	s.cluster.ClearNomination(object.UID)
 	s.cluster.SetPod(n.Name, &placed)
 	s.assumed[object.UID] = true

@@ -200,6 +200,11 @@ func (w *world) runCommand(f []string) error {
 				p.Spec.Containers[0].Resources.Requests[corev1.ResourceCPU] = resource.MustParse(options["cpu"])
 			}
 		})
+	case "actuate": // actuate web cpu=1: the kubelet reports what its container has
+		return w.changePod(name, func(p *corev1.Pod) {
+			has := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(options["cpu"])}
+			p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", Resources: &corev1.ResourceRequirements{Requests: has}}}
+		})
 	case "cordon": // cordon n1
 		return w.changeNode(name, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 	case "taint": // taint n1 key=disk

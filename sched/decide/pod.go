@@ -74,9 +74,8 @@ const (
 // NewPodInfo computes what the rules need of p, which must not change
 // afterwards.
 func NewPodInfo(p *corev1.Pod) *PodInfo {
-	list := resourcehelper.PodRequests(p, resourcehelper.PodResourcesOptions{UseStatusResources: true})
 	out := &PodInfo{
-		Object: p, Requests: resourcesFromList(list), Group: groupOf(p), claims: attachment.ClaimNames(p), ports: hostPortsOf(p),
+		Object: p, Requests: resourcesFromList(RequestsOf(p)), Group: groupOf(p), claims: attachment.ClaimNames(p), ports: hostPortsOf(p),
 		requiredNodes: nodeaffinity.GetRequiredNodeAffinity(p), PodGroup: PodGroupOf(p), StartBy: StartBy(p),
 	}
 	out.hasNodeAffinity = len(p.Spec.NodeSelector) > 0
@@ -100,6 +99,12 @@ func NewPodInfo(p *corev1.Pod) *PodInfo {
 		out.parseInterPodAffinity(a)
 	}
 	return out
+}
+
+// RequestsOf returns what a pod takes of its node. During a resize that is the most of what it asks
+// for, what the kubelet has allocated and what its containers have.
+func RequestsOf(p *corev1.Pod) corev1.ResourceList {
+	return resourcehelper.PodRequests(p, resourcehelper.PodResourcesOptions{UseStatusResources: true, InPlacePodLevelResourcesVerticalScalingEnabled: true})
 }
 
 // PodGroupOf returns the "namespace/name" of the pod's PodGroup, "" if it names none.

@@ -1,6 +1,7 @@
 package devices
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -9,8 +10,9 @@ import (
 // claims shows its result (upstream: in-flight allocations and the assume cache). The zero value is
 // empty; it is safe for concurrent use.
 type Holds struct {
-	mu   sync.Mutex          // guards the field below
-	ends map[*Placement]*End // nil while the placement is being written
+	mu     sync.Mutex          // guards the fields below
+	ends   map[*Placement]*End // nil while the placement is being written
+	doubts []time.Time         // of ends, until EndDoubts has told of them
 }
 
 // End says when a hold ends: once both of its fields are reached. The zero value is at once.
@@ -38,6 +40,18 @@ func (h *Holds) Release(p *Placement, end End) {
 	if _, ok := h.ends[p]; ok {
 		h.ends[p] = &end
 	}
+	if !end.Time.IsZero() {
+		h.doubts = append(h.doubts, end.Time)
+	}
+}
+
+// EndDoubts reports whether the time of a hold has come since the last call. No event tells of that.
+func (h *Holds) EndDoubts(now time.Time) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	before := len(h.doubts)
+	h.doubts = slices.DeleteFunc(h.doubts, func(end time.Time) bool { return !now.Before(end) })
+	return len(h.doubts) < before
 }
 
 // List returns the placements that are still held, and forgets the others. The claims that go with
