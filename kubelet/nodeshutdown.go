@@ -48,6 +48,7 @@ func (k *Kubelet) delayShutdowns(ctx context.Context) {
 		Cancel: func() { k.setShuttingDown(false, "Shutdown manager detected shutdown cancellation") },
 	}
 	for {
+		inhibitor.Begun = k.node.shuttingDown.Load()
 		warn(inhibitor.Run(ctx))
 		if sleep.For(ctx, logindRetry) != nil {
 			return

@@ -40,6 +40,8 @@ type Inhibitor struct {
 	Begin func(context.Context)
 	// Cancel is called when the shutdown has been called off.
 	Cancel func()
+	// Begun tells that an earlier Run has ended between Begin and Cancel.
+	Begun bool
 	// Warn is told if logind will not wait for the whole Delay.
 	Warn func(error)
 }
@@ -59,6 +61,9 @@ func (i Inhibitor) Run(ctx context.Context) error {
 	var begun bool // a daemon may start in the middle of a shutdown
 	if err := readProperty(ctx, bus, "PreparingForShutdown", &begun); err != nil {
 		return err
+	}
+	if i.Begun && !begun {
+		i.Cancel()
 	}
 	if err := i.raiseDelay(ctx, bus); err != nil {
 		i.Warn(err)

@@ -79,3 +79,19 @@ func TestTheMachineIsHeldUntilThePodsHaveEnded(t *testing.T) {
 		t.Errorf("a stranger's signal was believed: %s", <-calls)
 	}
 }
+
+func TestAShutdownThatWasCalledOffWhileTheBusWasAwayIsOver(t *testing.T) {
+	logind := logindtest.Start(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	cancelled, done := make(chan struct{}, 1), make(chan error, 1)
+	go func() {
+		done <- shutdown.Inhibitor{Delay: time.Second, Begun: true, Cancel: func() { cancelled <- struct{}{} }}.Run(ctx)
+	}()
+	logind.WaitForLock()
+	cancel()
+	<-done
+	if len(cancelled) == 0 {
+		t.Error("the node still takes the machine for one that shuts down")
+	}
+}
