@@ -255,6 +255,21 @@ func TestASharedClaimIsUnpreparedAfterItsLastPod(t *testing.T) {
 	}
 }
 
+func TestAClaimIsPreparedOnlyOnTheNodeOfItsDevices(t *testing.T) {
+	for node, want := range map[string]string{"n1": "gpu=a", "n2": "ResourceClaim c has devices of another node"} {
+		n := newNode(t)
+		n.startDriver(drav1.DRAPluginService)
+		p := newPod("p", "c", "")
+		p.Spec.NodeName = "n1"
+		c := n.allocate("c", "1", "a", p)
+		c.Status.Allocation.NodeSelector = &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
+			MatchFields: []corev1.NodeSelectorRequirement{{Key: "metadata.name", Operator: corev1.NodeSelectorOpIn, Values: []string{node}}},
+		}}}
+		n.writeClaim(c)
+		n.expect("allocated on "+node, n.start(p), want)
+	}
+}
+
 func TestAPodThatNoDriverHasHeardOfCanEnd(t *testing.T) {
 	n := newNode(t)
 	p, stranger, heir := newPod("p", "c", ""), newPod("stranger", "c", ""), newPod("heir", "", "")

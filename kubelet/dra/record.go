@@ -70,11 +70,26 @@ func newClaim(pod *corev1.Pod, rc *resourcev1.ResourceClaim, generated bool) (*c
 	if rc.Status.Allocation == nil || !resourceclaim.IsReservedForPod(pod, rc, false) {
 		return nil, fmt.Errorf("pod %s (%s) is not allowed to use ResourceClaim %s (%s)", pod.Name, pod.UID, rc.Name, rc.UID)
 	}
+	// A pod may name its node itself, and is reserved for all the same. Drivers go by the names of
+	// devices, which other nodes have too: here they may be somebody else's.
+	if s := rc.Status.Allocation.NodeSelector; s != nil && !slices.ContainsFunc(s.NodeSelectorTerms, func(t corev1.NodeSelectorTerm) bool {
+		return allowsNodeName(t, pod.Spec.NodeName)
+	}) {
+		return nil, fmt.Errorf("ResourceClaim %s has devices of another node", rc.Name)
+	}
 	c := &claim{UID: rc.UID, Namespace: rc.Namespace, Name: rc.Name}
 	for _, r := range rc.Status.Allocation.Devices.Results {
 		c.Allocated = append(c.Allocated, allocatedDevice{DeviceID{r.Driver, r.Pool, r.Device}, r.ShareID != nil || ptr.Deref(r.AdminAccess, false)})
 	}
 	return c, nil
+}
+
+// allowsNodeName reports whether a term's fields, which are all metadata.name, leave the node in.
+// Labels are not compared: they may change while a pod has its devices.
+func allowsNodeName(t corev1.NodeSelectorTerm, node string) bool {
+	return !slices.ContainsFunc(t.MatchFields, func(f corev1.NodeSelectorRequirement) bool {
+		return slices.Contains(f.Values, node) != (f.Operator == corev1.NodeSelectorOpIn)
+	})
 }
 
 // checkConflict returns why want cannot be prepared while c is. The scheduler takes a pod that
