@@ -128,13 +128,13 @@ type victim struct {
 func (c *controller) findVictims(in cluster, rules []*resourcev1.DeviceTaintRule) map[types.UID]*victim {
 	victims := map[types.UID]*victim{}
 	for _, claim := range in.claims {
-		e := planEviction(claim.Status.Allocation, in.devices, rules)
-		if e == nil {
-			continue
-		}
 		for _, ref := range claim.Status.ReservedFor {
 			pod, err := c.pods.Pods(claim.Namespace).Get(ref.Name)
 			if err != nil || !dra.IsPod(ref) || pod.UID != ref.UID || !isOnNode(pod) {
+				continue
+			}
+			e := planEviction(claim.Status.Allocation, pod.Spec.NodeName, in.devices, rules)
+			if e == nil {
 				continue
 			}
 			v := victims[pod.UID]

@@ -8,18 +8,27 @@ import (
 	resourcev1 "k8s.io/api/resource/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/dynamic-resource-allocation/resourceclaim"
+	"k8s.io/utils/ptr"
 
 	"skein.dev/skein/api/dra"
 )
 
 // published has the devices of the newest generation of each pool, with their own taints.
-type published map[dra.Device][]resourcev1.DeviceTaint
+type published map[offer][]resourcev1.DeviceTaint
+
+// offer is a device as the slices of one node have it, or those of none (""). A node may write slices
+// of any pool, so they must neither taint the devices of other nodes nor outdate their taints.
+type offer struct {
+	dra.Device
+
+	node string
+}
 
 func listPublished(all []*resourcev1.ResourceSlice) published {
-	poolOf := func(s *resourcev1.ResourceSlice) dra.Device {
-		return dra.Device{Driver: s.Spec.Driver, Pool: s.Spec.Pool.Name}
+	poolOf := func(s *resourcev1.ResourceSlice) offer {
+		return offer{dra.Device{Driver: s.Spec.Driver, Pool: s.Spec.Pool.Name}, ptr.Deref(s.Spec.NodeName, "")}
 	}
-	newest := map[dra.Device]int64{}
+	newest := map[offer]int64{}
 	for _, s := range all {
 		newest[poolOf(s)] = max(newest[poolOf(s)], s.Spec.Pool.Generation)
 	}
@@ -43,9 +52,9 @@ type eviction struct {
 	rules []*resourcev1.DeviceTaintRule // those among the causes
 }
 
-// planEviction returns the eviction for a claim's users, nil if they tolerate all NoExecute taints
-// of its devices for ever. A rule also reaches devices that are no longer published.
-func planEviction(a *resourcev1.AllocationResult, devices published, rules []*resourcev1.DeviceTaintRule) (e *eviction) {
+// planEviction returns the eviction for a claim's users on a node, nil if they tolerate all NoExecute
+// taints of its devices for ever. A rule also reaches devices that are no longer published.
+func planEviction(a *resourcev1.AllocationResult, node string, devices published, rules []*resourcev1.DeviceTaintRule) (e *eviction) {
 	evicts := func(d *resourcev1.DeviceRequestAllocationResult, taint resourcev1.DeviceTaint) bool {
 		due, ever := findEvictionTime(taint, d.Tolerations)
 		switch {
@@ -58,7 +67,7 @@ func planEviction(a *resourcev1.AllocationResult, devices published, rules []*re
 	}
 	for i := range a.Devices.Results {
 		d := &a.Devices.Results[i]
-		for _, taint := range devices[deviceOf(d)] {
+		for _, taint := range slices.Concat(devices[offer{deviceOf(d), ""}], devices[offer{deviceOf(d), node}]) {
 			evicts(d, taint)
 		}
 		for _, rule := range rules {
