@@ -315,6 +315,9 @@ func TestARequestIsRefusedWithTheReason(t *testing.T) {
 		{"a node that creates a mirror pod", request{user: "system:node:a", obj: pod(mirror)}, ""},
 		{"a node that creates an ordinary pod", request{user: "system:node:a", obj: pod()}, "can only create mirror pods"},
 		{"a node that reads a Secret by a mirror pod", request{user: "system:node:a", obj: pod(mirror, secret)}, "can not create pods that reference secrets"},
+		{"a node that joins a gang by a mirror pod", request{user: "system:node:a", obj: pod(mirror, func(p *corev1.Pod) {
+			p.Spec.SchedulingGroup = &corev1.PodSchedulingGroup{PodGroupName: new("g")}
+		})}, "can not create pods that reference podgroups"},
 		{"a node that gives itself a role", request{user: "system:node:a", obj: &corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: "a", Labels: map[string]string{"node-role.kubernetes.io/control-plane": ""}},
 		}}, "not allowed to set the following labels"},

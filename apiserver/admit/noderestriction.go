@@ -333,6 +333,8 @@ func firstReferencedResource(p *corev1.Pod) string {
 		return "configmaps"
 	case len(p.Spec.ResourceClaims) > 0:
 		return "resourceclaims"
+	case p.Spec.SchedulingGroup != nil: // it would count as a member, and take the others along when preempted
+		return "podgroups"
 	}
 	for i := range p.Spec.Volumes {
 		switch v := &p.Spec.Volumes[i].VolumeSource; {

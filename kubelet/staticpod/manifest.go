@@ -114,6 +114,8 @@ func findAPIReference(pod *corev1.Pod) string {
 		return "a pull secret"
 	case len(s.ResourceClaims) > 0:
 		return "a resource claim"
+	case s.SchedulingGroup != nil:
+		return "a pod group"
 	}
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]

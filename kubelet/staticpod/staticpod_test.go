@@ -38,6 +38,7 @@ func TestWhichManifestsAreRefused(t *testing.T) {
 		manifest("name: a", "serviceAccountName: s"):                                       "service account",
 		manifest("name: a", "volumes: [{name: v, secret: {secretName: s}}]"):               "cannot refer",
 		manifest("name: a", "volumes: [{name: v, persistentVolumeClaim: {claimName: c}}]"): "volume v",
+		manifest("name: a", "schedulingGroup: {podGroupName: g}"):                          "pod group",
 		manifest("name: a", "hostname: invalid"):                                           "the API says no",
 		"{apiVersion: apps/v1, kind: Deployment}":                                          "kind Pod",
 		"{apiVersion: v1, kind: PodList, items: [" + manifest("name: a", "") + ", " + manifest("name: a", "") + "]}": "another static pod",
