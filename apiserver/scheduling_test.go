@@ -18,7 +18,7 @@ func TestTheSchedulersConfigMapIsASettingOfTheMesh(t *testing.T) {
 	f := servertest.Start(t, func(c *apiserver.Config) {
 		c.CheckSchedulerConfig = func(text string) error { _, err := schedconfig.Parse(text); return err }
 	})
-	servertest.Allow(t, f.Admin, "addon", rbacv1.PolicyRule{APIGroups: []string{""}, Resources: []string{"configmaps"}, Verbs: []string{"create"}})
+	servertest.Allow(t, f.Admin, "addon", rbacv1.PolicyRule{APIGroups: []string{""}, Resources: []string{"configmaps"}, Verbs: []string{"create", "delete", "deletecollection"}})
 	const good = "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration\n"
 	create := func(text, user string, groups ...string) error {
 		m := servertest.ConfigMap(setting.SchedulerConfigMap, map[string]string{setting.SchedulerConfigKey: text})
@@ -33,6 +33,18 @@ func TestTheSchedulersConfigMapIsASettingOfTheMesh(t *testing.T) {
 		t.Errorf("a field that is not followed: got %v", err)
 	}
 	if err := create(good, "root", "system:masters"); err != nil {
+		t.Error(err)
+	}
+	ofAddon := f.Client(t, f.User(t, "addon")).CoreV1().ConfigMaps(metav1.NamespaceSystem)
+	for _, err := range []error{
+		ofAddon.Delete(t.Context(), setting.SchedulerConfigMap, metav1.DeleteOptions{}),
+		ofAddon.DeleteCollection(t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}),
+	} {
+		if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), setting.Path) {
+			t.Errorf("who may only delete ConfigMaps: got %v", err)
+		}
+	}
+	if err := f.Admin.CoreV1().ConfigMaps(metav1.NamespaceSystem).Delete(t.Context(), setting.SchedulerConfigMap, metav1.DeleteOptions{}); err != nil {
 		t.Error(err)
 	}
 }

@@ -113,7 +113,7 @@ func (c *Config) listRules() []*rule {
 		{plugin: "DenyServiceExternalIPs", optional: true, validate: denyServiceExternalIPs, operations: both},
 		{validate: c.checkAddressPool, operations: both},
 		{validate: c.protectVIP, operations: both},
-		{validate: c.checkSchedulerConfig, operations: both},
+		{validate: c.checkSchedulerConfig, operations: all},
 		{validate: c.authorizePolicyParams, operations: both},  // upstream: registry of admission policies
 		{validate: c.checkDeviceAdminAccess, operations: both}, // upstream: registry of resourceclaims
 		{validate: c.authorizeClaimStatus, operations: update}, // upstream: registry of resourceclaims

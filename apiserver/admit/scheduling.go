@@ -48,19 +48,26 @@ func (c Config) resolveGroupPriority(_ context.Context, a admission.Attributes) 
 
 // checkSchedulerConfig refuses a configuration that the scheduler would not follow. Its extenders
 // are called by the daemon with keys from the machine's disk, so it takes the right to change
-// the mesh's settings, not only that to write ConfigMaps.
+// the mesh's settings, not only that to write ConfigMaps. So does its deletion, which ends them.
 func (c Config) checkSchedulerConfig(ctx context.Context, a admission.Attributes) error {
 	m, ok := a.GetObject().(*corev1.ConfigMap)
+	deletes := a.GetOperation() == admission.Delete
+	if deletes {
+		m, ok = a.GetOldObject().(*corev1.ConfigMap)
+	}
 	if !ok || m.Namespace != metav1.NamespaceSystem || m.Name != setting.SchedulerConfigMap || c.CheckSchedulerConfig == nil {
 		return nil
 	}
 	text := m.Data[setting.SchedulerConfigKey]
-	if old, ok := a.GetOldObject().(*corev1.ConfigMap); ok && text != "" && old.Data[setting.SchedulerConfigKey] == text {
+	if old, ok := a.GetOldObject().(*corev1.ConfigMap); ok && !deletes && text != "" && old.Data[setting.SchedulerConfigKey] == text {
 		return nil
 	}
 	may, _, _ := c.Authorizer.Authorize(ctx, authorizer.AttributesRecord{User: a.GetUserInfo(), Verb: "put", Path: setting.Path}) // no answer is no right
 	if may != authorizer.DecisionAllow {
 		return newForbidden(a, "it configures the scheduler, which takes the right to put %s", setting.Path)
+	}
+	if deletes {
+		return nil
 	}
 	if err := c.CheckSchedulerConfig(text); err != nil {
 		return newForbidden(a, "data[%s]: %v", setting.SchedulerConfigKey, err)
