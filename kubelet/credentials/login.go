@@ -85,7 +85,7 @@ func fullRepositoryOf(image string) string {
 	switch first, _, found := strings.Cut(name, "/"); {
 	case !found:
 		return "docker.io/library/" + name
-	case !strings.ContainsAny(first, ".:") && first != "localhost":
+	case !strings.ContainsAny(first, ".:") && first != "localhost" && first == strings.ToLower(first): // to the runtime a capital makes a host
 		return "docker.io/" + name
 	}
 	return name

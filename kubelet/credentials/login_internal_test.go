@@ -23,6 +23,7 @@ func TestALoginIsForItsRegistryAndPath(t *testing.T) {
 		{"https://index.docker.io/v1/", "library/nginx:1", true},
 		{"docker.io", "docker.io/library/nginx", true},
 		{"docker.io", "registry.test/nginx", false},
+		{"docker.io", "Evil/nginx", false},
 		{"localhost:5000", "localhost:5000/app", true},
 		{"localhost", "localhost/app", true},
 		{"registry.test/team/app", "registry.test/team/app:1", true},
