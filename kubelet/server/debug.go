@@ -51,8 +51,9 @@ func (s *Server) serveSettings(w http.ResponseWriter, _ *http.Request) {
 	for name := range shown.StaticPodURLHeader {
 		shown.StaticPodURLHeader[name] = []string{"<masked>"}
 	}
-	if u, err := url.Parse(shown.StaticPodURL); err == nil {
-		shown.StaticPodURL = u.Redacted()
+	shown.StaticPodURL = ""
+	if u, err := url.Parse(s.cfg.Settings.StaticPodURL); err == nil { // a token may be the user's name, or in the query
+		shown.StaticPodURL = (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 	}
 	writeJSON(w, map[string]any{"kubeletconfig": shown})
 }

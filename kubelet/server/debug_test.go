@@ -21,7 +21,7 @@ func TestTheSettingsSayWhichPathsLeadIntoTheNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.runtime.Use("c", 1000)
-	secret := configfile.Settings{MaxPods: 7, StaticPodURL: "https://u:secret@h.test", StaticPodURLHeader: map[string][]string{"Authorization": {"secret"}}}
+	secret := configfile.Settings{MaxPods: 7, StaticPodURL: "https://secret:secret@h.test/pods?token=secret", StaticPodURLHeader: map[string][]string{"Authorization": {"secret"}}}
 	closed := configfile.Settings{EnableDebuggingHandlers: new(false)}
 	for _, c := range []struct {
 		settings      configfile.Settings
