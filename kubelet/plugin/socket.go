@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"google.golang.org/grpc"
@@ -36,8 +37,8 @@ func DescribeFailure(call string, err error) error {
 	return fmt.Errorf("%s: %s", call, status.Convert(err).Message())
 }
 
-// Serve serves the services that register adds on a unix socket, until ctx ends. Only who may
-// enter the socket's directory can connect. A socket of an earlier run is replaced.
+// Serve serves the services that register adds on a unix socket, until ctx ends. Only this
+// process's user can connect, whoever has made the directory. A socket of an earlier run is replaced.
 func Serve(ctx context.Context, socket string, register func(grpc.ServiceRegistrar)) error {
 	if err := os.MkdirAll(filepath.Dir(socket), 0o750); err != nil {
 		return fmt.Errorf("make directory of socket: %w", err)
@@ -45,7 +46,7 @@ func Serve(ctx context.Context, socket string, register func(grpc.ServiceRegistr
 	if err := os.Remove(socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("remove old socket: %w", err)
 	}
-	l, err := (&net.ListenConfig{}).Listen(context.WithoutCancel(ctx), "unix", socket)
+	l, err := (&net.ListenConfig{Control: restrictToOwner}).Listen(context.WithoutCancel(ctx), "unix", socket)
 	if err != nil {
 		return fmt.Errorf("make socket: %w", err)
 	}
@@ -57,4 +58,12 @@ func Serve(ctx context.Context, socket string, register func(grpc.ServiceRegistr
 		return fmt.Errorf("serve %s: %w", socket, err)
 	}
 	return nil
+}
+
+// restrictToOwner sets the mode of a unix socket before it is bound: Linux gives it to the file, so
+// that is at no time as open as the umask allows.
+func restrictToOwner(_, _ string, c syscall.RawConn) error {
+	var err error
+	control := c.Control(func(fd uintptr) { err = syscall.Fchmod(int(fd), 0o600) })
+	return errors.Join(control, err)
 }
