@@ -26,11 +26,12 @@ func (c Config) checkResizeFits(_ context.Context, a admission.Attributes) error
 		return nil // the scheduler or the kubelet will judge
 	}
 	want, has := resource.PodRequests(pod, resource.PodResourcesOptions{}), node.Status.Allocatable
+	had := resource.PodRequests(old, resource.PodResourcesOptions{}) // may be more than the node has today
 	var lacks []string
-	if want.Cpu().Cmp(*has.Cpu()) > 0 {
+	if want.Cpu().Cmp(*has.Cpu()) > 0 && want.Cpu().Cmp(*had.Cpu()) > 0 {
 		lacks = append(lacks, fmt.Sprintf("cpu, requested: %d, allocatable: %d", want.Cpu().MilliValue(), has.Cpu().MilliValue()))
 	}
-	if want.Memory().Cmp(*has.Memory()) > 0 {
+	if want.Memory().Cmp(*has.Memory()) > 0 && want.Memory().Cmp(*had.Memory()) > 0 {
 		lacks = append(lacks, fmt.Sprintf("memory, requested: %d, allocatable: %d", want.Memory().Value(), has.Memory().Value()))
 	}
 	if lacks == nil {
