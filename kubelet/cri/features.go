@@ -14,7 +14,7 @@ import (
 // podNeeds are the features that a pod asks for and not every runtime has. One that lacks them
 // does not refuse the pod: it does not know the fields, and runs it with less protection.
 type podNeeds struct {
-	userNamespace, recursiveReadOnly, strictGroups, imageVolumes bool
+	userNamespace, recursiveReadOnly, strictGroups, imageVolumes, cdi bool
 }
 
 func listNeeds(pod *corev1.Pod) (n podNeeds) {
@@ -24,6 +24,7 @@ func listNeeds(pod *corev1.Pod) (n podNeeds) {
 		n.strictGroups = *c.SupplementalGroupsPolicy == corev1.SupplementalGroupsPolicyStrict
 	}
 	n.imageVolumes = slices.ContainsFunc(s.Volumes, func(v corev1.Volume) bool { return v.Image != nil })
+	n.cdi = len(s.ResourceClaims) > 0 || pod.Status.ExtendedResourceClaimStatus != nil
 	for _, c := range slices.Concat(s.InitContainers, s.Containers) {
 		n.recursiveReadOnly = n.recursiveReadOnly || slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool {
 			return m.RecursiveReadOnly != nil && *m.RecursiveReadOnly == corev1.RecursiveReadOnlyEnabled
@@ -62,14 +63,16 @@ func (h Health) checkNeeds(n podNeeds, handler string) error {
 		return fmt.Errorf("can't set `recursiveReadOnly: Enabled`, %s does not support recursive read-only mounts", who)
 	case n.strictGroups && !h.Features.GetSupplementalGroupsPolicy():
 		return errors.New("can't set `supplementalGroupsPolicy: Strict`, runtime does not support it")
-	case n.imageVolumes && h.lacksImageVolumes():
+	case n.imageVolumes && h.isContainerdBefore(2, 1):
 		return fmt.Errorf("can't mount a volume of type `image`, containerd %s is older than 2.1", h.Version)
+	case n.cdi && h.isContainerdBefore(1, 7):
+		return fmt.Errorf("can't give the devices of resource claims, containerd %s is older than 1.7 and has no CDI", h.Version)
 	}
 	return nil
 }
 
-// lacksImageVolumes goes by the version: CRI has no word for this feature.
-func (h Health) lacksImageVolumes() bool {
+// isContainerdBefore compares the runtime's version, for the features that CRI does not report.
+func (h Health) isContainerdBefore(major, minor uint) bool {
 	v, err := version.ParseGeneric(h.Version)
-	return h.Name == "containerd" && err == nil && v.LessThan(version.MajorMinor(2, 1))
+	return h.Name == "containerd" && err == nil && v.LessThan(version.MajorMinor(major, minor))
 }

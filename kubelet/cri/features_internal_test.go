@@ -22,6 +22,7 @@ func TestAPodIsRefusedWhatItsRuntimeWouldSilentlyLeaveOut(t *testing.T) {
 		`{initContainers: [{volumeMounts: [{recursiveReadOnly: Enabled}]}]}`: {"recursive read-only", `"runsc" does not support recursive`},
 		`{containers: [{volumeMounts: [{recursiveReadOnly: IfPossible}]}]}`:  {},
 		`{securityContext: {supplementalGroupsPolicy: Strict}}`:              {ofOld: "supplementalGroupsPolicy"},
+		`{resourceClaims: [{name: gpu}]}`:                                    {ofOld: "has no CDI"},
 		`{volumes: [{image: {reference: a}}]}`:                               {ofOld: "older than 2.1"},
 	} {
 		var pod corev1.Pod
