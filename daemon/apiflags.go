@@ -145,6 +145,9 @@ func (c *Config) CheckFiles(ctx context.Context) error {
 	if err := c.checkKubeletFiles(); err != nil {
 		return err
 	}
+	if _, err := c.readSchedulerFile(); err != nil {
+		return err
+	}
 	return c.apiFiles().CheckFiles(ctx)
 }
 

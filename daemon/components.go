@@ -47,8 +47,7 @@ func (c *Config) checkParts() error {
 	if _, err := controllers.ParseOptions(c.ControllerFlags); err != nil {
 		return fmt.Errorf("controller-options: %w", err)
 	}
-	_, err := c.readSchedulerFile()
-	return err
+	return nil
 }
 
 // declinedRoles returns the roles that this peer never holds.

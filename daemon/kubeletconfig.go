@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
@@ -74,6 +75,11 @@ func (c Config) readKubeletConfig(file, dropIns string) (k kubeletConfig, err er
 
 // checkKubeletFiles returns what is wrong with the files that configure the kubelet.
 func (c Config) checkKubeletFiles() error {
+	for _, path := range []string{c.KubeletConfig, c.KubeletConfigDir, c.CredentialConfig, c.CredentialBinDir} {
+		if strings.HasPrefix(filepath.Clean(path)+"/", wellKnownKubeletDir+"/") {
+			return hint.Add(fmt.Errorf("%s: the peer mounts its own directory over %s", path, wellKnownKubeletDir), "copy it to /etc/skein, and name the copy")
+		}
+	}
 	if _, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir); err != nil {
 		return err
 	}

@@ -44,3 +44,22 @@ func TestADaemonRestartsThoughTheKubeletsFileIsSpoilt(t *testing.T) {
 		t.Error("the command would not say what is wrong")
 	}
 }
+
+func TestAKubeletsFileThatThePeerWouldCoverIsRefused(t *testing.T) {
+	c := DefaultConfig()
+	c.KubeletConfig = "/var/lib/kubelet/config.yaml"
+	if err := c.checkKubeletFiles(); err == nil || !strings.Contains(err.Error(), "mounts its own directory over") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestOnlyTheCommandRefusesASchedulersFileThatIsGone(t *testing.T) {
+	c := DefaultConfig()
+	c.DataDir, c.SchedulerConfig = t.TempDir(), filepath.Join(t.TempDir(), "gone.yaml")
+	if err := c.checkParts(); err != nil {
+		t.Errorf("a daemon would not restart: %v", err)
+	}
+	if err := c.CheckFiles(t.Context()); err == nil || !strings.Contains(err.Error(), "scheduler-config") {
+		t.Errorf("the command says %v", err)
+	}
+}

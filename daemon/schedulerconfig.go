@@ -39,8 +39,10 @@ func (c *Config) readSchedulerFile() (string, error) {
 // scheduler reads a file: pods would be placed by the luck of who holds the role.
 func (p *peer) publishSchedulerFile(ctx context.Context) error {
 	text, err := p.readSchedulerFile()
-	if err != nil {
-		return err
+	if err != nil { // it was spoilt after the command had checked it
+		p.log.ErrorContext(ctx, "scheduler's file is not read", "err", err)
+		<-ctx.Done()
+		return nil
 	}
 	p.retryUntilDone(ctx, "publish the scheduler's configuration", func(ctx context.Context) error {
 		all := p.client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
