@@ -202,8 +202,11 @@ func TestDiscoveryHasTheOldVersionsLastAndNoObjectTwice(t *testing.T) {
 			}
 		}
 		for _, g := range groups {
+			if g.Group.Name == "metrics.k8s.io" || g.Group.Name == "scheduling.k8s.io" {
+				continue // their kinds of v1beta1 have no other version
+			}
 			for _, r := range g.VersionedResources["v1beta1"] {
-				if g.Group.Name != "metrics.k8s.io" && (slices.Contains(r.Verbs, "list") || len(r.Categories) > 0) {
+				if slices.Contains(r.Verbs, "list") || len(r.Categories) > 0 {
 					t.Errorf("who goes through all kinds meets %s of %s", r.Name, g.Group.Name)
 				}
 			}
