@@ -53,7 +53,7 @@ func (e *Engine) FollowDropIns(ctx context.Context, restart func(context.Context
 		case <-watcher.Events:
 			due.Reset(settleTime)
 			continue
-		case <-watcher.Errors: // events were lost
+		case <-watcher.Errors: //nolint:errcheck // events were lost, so all files are read
 		case <-due.C:
 		}
 		// Each time: the directory may have been replaced.
@@ -62,7 +62,7 @@ func (e *Engine) FollowDropIns(ctx context.Context, restart func(context.Context
 		}
 		problems, err := e.syncHandlers(ctx, restart)
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // what was cut off says nothing about the files
+			return nil // what was cut off says nothing about the files
 		}
 		if err != nil {
 			return err

@@ -133,7 +133,9 @@ func TestADeviceIsPassedOn(t *testing.T) {
 	if p := n.eventually("b", "rejected", failed); p.Status.Reason != "UnexpectedAdmissionError" {
 		t.Errorf("a pod for which none is left: %+v", p.Status)
 	}
-	n.runtime.Crash("app", 1)
+	if err := n.runtime.Crash("app", 1); err != nil {
+		t.Fatal(err)
+	}
 	if st := n.eventually("a", "failed", failed).Status.ContainerStatuses[0].AllocatedResourcesStatus; len(st) != 1 || st[0].Resources[0].Health != "Healthy" {
 		t.Errorf("the last word on its device: %+v", st)
 	}

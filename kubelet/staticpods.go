@@ -138,7 +138,7 @@ func (s *staticPods) followManifests(ctx context.Context, fetched <-chan fetchRe
 		case r := <-fetched:
 			s.urlError = r.err
 			maps.Copy(s.state.Manifests, r.manifests)
-		case <-overflows:
+		case <-overflows: //nolint:errcheck // events were lost, so all files are read
 		case <-s.workerEnded:
 		case <-tick.C:
 		}

@@ -287,10 +287,7 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 	if plan.Stopped { // before the status shows it, and the scheduler sends another pod
 		w.k.aligner.Release(w.uid)
 	}
-	if plan.Status.Phase == corev1.PodRunning && !w.firstSeen.IsZero() {
-		w.k.metrics.podStart.Observe(now.Sub(w.firstSeen).Seconds())
-		w.firstSeen = time.Time{}
-	}
+	w.measureStart(plan.Status.Phase, now)
 	w.dispatchActions(ctx, pod, plan, sandboxes)
 	if plan.Clean && gone { // a pod that still exists is deleted by the status writer first
 		w.k.status.Forget(pod.UID)
@@ -305,12 +302,23 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 	if in.HoldSandbox != "" { // nothing reports that the replica has been verified
 		next = earlierTime(next, now.Add(time.Second))
 	}
-	if w.retryAt.After(now) {
-		next = earlierTime(next, w.retryAt)
-	} else {
+	return earlierTime(next, w.pendingRetry(now)), false
+}
+
+// pendingRetry returns the time of a retry that is not yet due, else the zero time.
+func (w *podWorker) pendingRetry(now time.Time) time.Time {
+	if !w.retryAt.After(now) {
 		w.retryAt = time.Time{}
 	}
-	return next, false
+	return w.retryAt
+}
+
+// measureStart notes how long the pod took to run, when it first does.
+func (w *podWorker) measureStart(phase corev1.PodPhase, now time.Time) {
+	if phase == corev1.PodRunning && !w.firstSeen.IsZero() {
+		w.k.metrics.podStart.Observe(now.Sub(w.firstSeen).Seconds())
+		w.firstSeen = time.Time{}
+	}
 }
 
 // measureSync notes how long a sync took that began at this time.

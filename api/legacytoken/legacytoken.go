@@ -16,7 +16,7 @@ const (
 	LastUsedLabel = "kubernetes.io/legacy-token-last-used"
 	// InvalidSinceLabel has the day from which on the token in a Secret is refused.
 	InvalidSinceLabel = "kubernetes.io/legacy-token-invalid-since"
-	// TrackingConfigMap, in kube-system, has under SinceKey the day from which on uses are noted.
+	// TrackingConfigMap in kube-system has under SinceKey the day from which on uses are noted.
 	TrackingConfigMap = "kube-apiserver-legacy-service-account-token-tracking"
 	// SinceKey is the key of that day.
 	SinceKey = "since"

@@ -37,7 +37,7 @@ func TestEachQuantityOfEveryKindIsFound(t *testing.T) {
 	)
 	tried := 0
 	for gvk, goType := range scheme.Scheme.AllKnownTypes() {
-		obj, ok := reflect.New(goType).Interface().(interface{ Marshal() ([]byte, error) })
+		obj, ok := reflect.TypeAssert[interface{ Marshal() ([]byte, error) }](reflect.New(goType))
 		if !ok || strings.HasSuffix(gvk.Kind, "List") || !strings.HasPrefix(goType.PkgPath(), "k8s.io/api/") {
 			continue
 		}

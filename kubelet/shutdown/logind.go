@@ -88,7 +88,7 @@ func (i Inhibitor) holdUntilShutdown(ctx context.Context, bus *dbus.Conn, signal
 		if err != nil {
 			return fmt.Errorf("take logind's inhibitor lock: %w", err)
 		}
-		defer syscall.Close(int(lock)) //nolint:errcheck // nothing was written
+		defer syscall.Close(int(lock))
 		if err := waitForSignal(ctx, bus, signals, true); err != nil {
 			return err
 		}

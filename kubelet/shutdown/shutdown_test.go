@@ -26,8 +26,11 @@ func TestAPodEndsInTheStageOfItsPriority(t *testing.T) {
 		index    int
 		grace    time.Duration
 	}{
-		{simple, -5, 0, 20 * time.Second}, {simple, 2_000_000_000, 1, 10 * time.Second},
-		{listed, 0, 0, 25 * time.Second}, {listed, 999, 0, 25 * time.Second}, {listed, 1000, 1, 5 * time.Second},
+		{simple, -5, 0, 20 * time.Second},
+		{simple, 2_000_000_000, 1, 10 * time.Second},
+		{listed, 0, 0, 25 * time.Second},
+		{listed, 999, 0, 25 * time.Second},
+		{listed, 1000, 1, 5 * time.Second},
 	} {
 		index, grace := c.stages.Place(&corev1.Pod{Spec: corev1.PodSpec{Priority: &c.priority, TerminationGracePeriodSeconds: new(int64(25))}})
 		if index != c.index || grace != c.grace {
@@ -74,7 +77,7 @@ func TestTheMachineIsHeldUntilThePodsHaveEnded(t *testing.T) {
 	expect("cancel")
 	logind.WaitForLock()
 	cancel()
-	<-done
+	t.Log(<-done)
 	if len(calls) > 0 {
 		t.Errorf("a stranger's signal was believed: %s", <-calls)
 	}
@@ -90,7 +93,7 @@ func TestAShutdownThatWasCalledOffWhileTheBusWasAwayIsOver(t *testing.T) {
 	}()
 	logind.WaitForLock()
 	cancel()
-	<-done
+	t.Log(<-done)
 	if len(cancelled) == 0 {
 		t.Error("the node still takes the machine for one that shuts down")
 	}

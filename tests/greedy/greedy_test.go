@@ -172,7 +172,8 @@ func TestTheDaemonAndOtherPodsOutliveGreedyPods(t *testing.T) {
 		{"forks", "while :; do sh -c 'while :; do sleep infinity & done'; usleep 200000; done", "can't fork", []string{"logs", "forks", "--tail", "5"}},
 		{
 			"writes", "while :; do dd if=/dev/zero bs=1M count=16 conv=fsync >> /big 2>/dev/null || usleep 10000; done",
-			"The node was low on resource: ephemeral-storage", []string{"get", "pod", "writes", "-o", "jsonpath={.status.message}"},
+			"The node was low on resource: ephemeral-storage",
+			[]string{"get", "pod", "writes", "-o", "jsonpath={.status.message}"},
 		},
 	} {
 		p.waitFor("[]", "get", "node", "p1", "-o", "jsonpath=[{.spec.taints}]")
