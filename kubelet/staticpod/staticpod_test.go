@@ -30,6 +30,7 @@ func writeFile(t *testing.T, dir, name, text string) {
 }
 
 func TestWhichManifestsAreRefused(t *testing.T) {
+	twice := "{apiVersion: v1, kind: PodList, items: [" + manifest("name: a", "") + ", " + manifest("name: a", "") + "]}"
 	for text, want := range map[string]string{
 		manifest("name: etcd", ""):                                                         "",
 		manifest("name: kube-apiserver, namespace: kube-system", ""):                       "control plane",
@@ -41,7 +42,8 @@ func TestWhichManifestsAreRefused(t *testing.T) {
 		manifest("name: a", "schedulingGroup: {podGroupName: g}"):                          "pod group",
 		manifest("name: a", "hostname: invalid"):                                           "the API says no",
 		"{apiVersion: apps/v1, kind: Deployment}":                                          "kind Pod",
-		"{apiVersion: v1, kind: PodList, items: [" + manifest("name: a", "") + ", " + manifest("name: a", "") + "]}": "another static pod",
+
+		twice: "another static pod",
 	} {
 		s := staticpod.Source{Node: "n1", Path: t.TempDir(), Prepare: func(p *corev1.Pod) error {
 			return map[string]error{"invalid": errors.New("the API says no")}[p.Spec.Hostname]
