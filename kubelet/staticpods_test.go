@@ -21,13 +21,21 @@ func newNodeWithManifests(t *testing.T) *node {
 	n := newNode(t)
 	n.stop()
 	n.settings.StaticPodPath = t.TempDir()
-	n.client.(*fake.Clientset).PrependReactor("create", "pods", func(a clienttesting.Action) (bool, runtime.Object, error) {
+	n.prependReactor("create", "pods", func(a clienttesting.Action) (bool, runtime.Object, error) {
 		if p := a.(clienttesting.CreateAction).GetObject().(*corev1.Pod); p.UID == "" {
 			p.UID = uuid.NewUUID()
 		}
 		return false, nil, nil
 	})
 	return n
+}
+
+// prependReactor adds a reactor to the API, which informers of a stopped kubelet may still use.
+func (n *node) prependReactor(verb, resource string, react clienttesting.ReactionFunc) {
+	client := n.client.(*fake.Clientset)
+	client.Lock()
+	defer client.Unlock()
+	client.PrependReactor(verb, resource, react)
 }
 
 // writeManifest writes that of the static pod "s", with one container of this name.
@@ -83,7 +91,7 @@ func TestStaticPodsNeedNoAPI(t *testing.T) {
 	n.eventually("s-n1", "running", running)
 	n.stop()
 
-	n.client.(*fake.Clientset).PrependReactor("*", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
+	n.prependReactor("*", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
 		return true, nil, errors.New("no API")
 	})
 	n.writeManifest("second")

@@ -57,7 +57,7 @@ func TestDeviceIsNotGivenTwiceWhileNoInformerShowsIt(t *testing.T) {
 				s, client := newScheduler(t, cfg, append(oneDevice("one", "two"), claimingPod("one"))...)
 				time.AfterFunc(2500*time.Millisecond, func() { _ = client.Tracker().Add(claimingPod("two")) })
 				given := sets.New[string]() // under the client's lock
-				client.PrependReactor("update", "resourceclaims", func(a clienttesting.Action) (bool, runtime.Object, error) {
+				prependReactor(client, "update", "resourceclaims", func(a clienttesting.Action) (bool, runtime.Object, error) {
 					c := a.(clienttesting.UpdateAction).GetObject().(*resourcev1.ResourceClaim).DeepCopy()
 					if c.ResourceVersion = "1000"; a.GetSubresource() == "" {
 						return true, c, nil

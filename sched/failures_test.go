@@ -39,7 +39,7 @@ func listWrites(t *testing.T, s *sched.Scheduler, client *fake.Clientset, d time
 // failOnce has the next such request about a pod fail.
 func failOnce(client *fake.Clientset, verb string) {
 	failed := false // under the client's lock
-	client.PrependReactor(verb, "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
+	prependReactor(client, verb, "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
 		first := !failed
 		failed = true
 		return first, nil, errors.New("no quorum")
@@ -60,7 +60,7 @@ func TestDevicesStayWithAPodThatNoInformerShowsBound(t *testing.T) {
 		synctest.Wait()
 		bound := p.DeepCopy()
 		bound.Spec.NodeName = "n1"
-		client.PrependReactor("get", "pods", func(clienttesting.Action) (bool, runtime.Object, error) { return true, bound, nil })
+		prependReactor(client, "get", "pods", func(clienttesting.Action) (bool, runtime.Object, error) { return true, bound, nil })
 		if got := listWrites(t, s, client, 5*time.Second); strings.Contains(got, "has no device") {
 			t.Errorf("the device of a bound pod was freed:\n%s", got)
 		}
@@ -84,7 +84,7 @@ func TestPodThatWaitsForADeviceInDoubtGetsItAfterwards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, client := newScheduler(t, sched.Config{}, append(oneDevice("one", "two"), claimingPod("one"))...)
 		synctest.Wait()
-		client.PrependReactor("update", "resourceclaims", func(a clienttesting.Action) (bool, runtime.Object, error) {
+		prependReactor(client, "update", "resourceclaims", func(a clienttesting.Action) (bool, runtime.Object, error) {
 			c := a.(clienttesting.UpdateAction).GetObject().(*resourcev1.ResourceClaim)
 			return c.Name == "one" && a.GetSubresource() == "status", c, context.DeadlineExceeded
 		})
@@ -119,4 +119,11 @@ func TestConditionThatWasNotWrittenIsWrittenAtTheNextAttempt(t *testing.T) {
 			t.Errorf("want two tries, got:\n%s", got)
 		}
 	})
+}
+
+// prependReactor adds a reactor to a client that informers use already.
+func prependReactor(client *fake.Clientset, verb, resource string, react clienttesting.ReactionFunc) {
+	client.Lock()
+	defer client.Unlock()
+	client.PrependReactor(verb, resource, react)
 }

@@ -31,20 +31,20 @@ func writeFile(t *testing.T, dir, name, text string) {
 
 func TestWhichManifestsAreRefused(t *testing.T) {
 	twice := "{apiVersion: v1, kind: PodList, items: [" + manifest("name: a", "") + ", " + manifest("name: a", "") + "]}"
-	for text, want := range map[string]string{
-		manifest("name: etcd", ""):                                                         "",
-		manifest("name: kube-apiserver, namespace: kube-system", ""):                       "control plane",
-		manifest("", ""):                                                                   "needs a name",
-		manifest("name: a", "hostnet: true"):                                               "unknown field",
-		manifest("name: a", "serviceAccountName: s"):                                       "service account",
-		manifest("name: a", "volumes: [{name: v, secret: {secretName: s}}]"):               "cannot refer",
-		manifest("name: a", "volumes: [{name: v, persistentVolumeClaim: {claimName: c}}]"): "volume v",
-		manifest("name: a", "schedulingGroup: {podGroupName: g}"):                          "pod group",
-		manifest("name: a", "hostname: invalid"):                                           "the API says no",
-		"{apiVersion: apps/v1, kind: Deployment}":                                          "kind Pod",
-
-		twice: "another static pod",
+	for _, row := range [][2]string{
+		{manifest("name: etcd", ""), ""},
+		{manifest("name: kube-apiserver, namespace: kube-system", ""), "control plane"},
+		{manifest("", ""), "needs a name"},
+		{manifest("name: a", "hostnet: true"), "unknown field"},
+		{manifest("name: a", "serviceAccountName: s"), "service account"},
+		{manifest("name: a", "volumes: [{name: v, secret: {secretName: s}}]"), "cannot refer"},
+		{manifest("name: a", "volumes: [{name: v, persistentVolumeClaim: {claimName: c}}]"), "volume v"},
+		{manifest("name: a", "schedulingGroup: {podGroupName: g}"), "pod group"},
+		{manifest("name: a", "hostname: invalid"), "the API says no"},
+		{"{apiVersion: apps/v1, kind: Deployment}", "kind Pod"},
+		{twice, "another static pod"},
 	} {
+		text, want := row[0], row[1]
 		s := staticpod.Source{Node: "n1", Path: t.TempDir(), Prepare: func(p *corev1.Pod) error {
 			return map[string]error{"invalid": errors.New("the API says no")}[p.Spec.Hostname]
 		}}
