@@ -7,6 +7,7 @@
 package podgc
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -188,6 +189,9 @@ func ExcessTerminated(all []*corev1.Pod, limit int) []*corev1.Pod {
 	if limit <= 0 || len(done) <= limit {
 		return nil
 	}
-	slices.SortFunc(done, func(a, b *corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
+	// Times are in seconds. A pass that still sees the last one's pods must choose the same again.
+	slices.SortFunc(done, func(a, b *corev1.Pod) int {
+		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.UID, b.UID))
+	})
 	return done[:len(done)-limit]
 }

@@ -78,3 +78,12 @@ func TestPodsOfAMissingNodeFailAndGoAfterQuarantine(t *testing.T) {
 		}
 	})
 }
+
+func TestPodsOfOneSecondAreCollectedInOneOrder(t *testing.T) {
+	a, b := &corev1.Pod{}, &corev1.Pod{}
+	a.UID, a.Status.Phase = "a", corev1.PodSucceeded
+	b.UID, b.Status.Phase = "b", corev1.PodSucceeded
+	if podgc.ExcessTerminated([]*corev1.Pod{a, b}, 1)[0] != podgc.ExcessTerminated([]*corev1.Pod{b, a}, 1)[0] {
+		t.Error("two passes over the same pods would delete both")
+	}
+}
