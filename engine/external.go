@@ -140,7 +140,7 @@ func (e *Engine) StopPods(ctx context.Context, labels map[string]string) error {
 // network plugins that the peer has installed for it. Images stay.
 func (e *Engine) Clean(ctx context.Context, labels map[string]string) error {
 	if e.Embedded() || e.Probe(ctx) != nil {
-		return nil //nolint:nilerr // documented
+		return nil //nolint:nilerr // a runtime that does not answer cannot be cleaned
 	}
 	if err := e.forEachPod(ctx, labels, func(c runtimeapi.RuntimeServiceClient, id string) error {
 		_, err := c.RemovePodSandbox(ctx, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: id})
@@ -160,7 +160,7 @@ func (e *Engine) Clean(ctx context.Context, labels map[string]string) error {
 
 func (e *Engine) forEachPod(ctx context.Context, labels map[string]string, act func(c runtimeapi.RuntimeServiceClient, id string) error) error {
 	if e.Embedded() || e.Probe(ctx) != nil {
-		return nil //nolint:nilerr // see StopPods
+		return nil //nolint:nilerr // a runtime that does not answer lists no pods
 	}
 	return e.withRuntimeService(func(c runtimeapi.RuntimeServiceClient) error {
 		all, err := c.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{Filter: &runtimeapi.PodSandboxFilter{LabelSelector: labels}})

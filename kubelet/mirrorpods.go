@@ -38,7 +38,7 @@ func (m *mirrorPods) setStaticPods(pods []*corev1.Pod) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.static = pods
-	signal(m.syncRequested)
+	wakeWaiter(m.syncRequested)
 }
 
 // updateMirror takes a mirror from the informer. Its static pod then writes its status
@@ -50,7 +50,7 @@ func (m *mirrorPods) updateMirror(mirror *corev1.Pod, gone bool) {
 		m.k.status.Forget(mirror.UID)
 	}
 	m.mu.Unlock()
-	signal(m.syncRequested)
+	wakeWaiter(m.syncRequested)
 	m.k.workers.syncPodByUID(mirrorpod.UIDOnNode(mirror))
 }
 

@@ -65,7 +65,7 @@ func (s *staticPods) start(ctx context.Context, wg *sync.WaitGroup, synced []cac
 	s.startWorker = func(w *podWorker) {
 		wg.Go(func() {
 			s.k.workers.superviseWorker(ctx, w)
-			signal(s.workerEnded)
+			wakeWaiter(s.workerEnded)
 		})
 	}
 	if err := s.loadState(); err != nil {
@@ -85,8 +85,8 @@ func (s *staticPods) start(ctx context.Context, wg *sync.WaitGroup, synced []cac
 	wg.Go(func() { s.followManifests(ctx, fetched) })
 }
 
-// signal wakes who waits on a channel of capacity one. It never blocks.
-func signal(c chan<- struct{}) {
+// wakeWaiter wakes who waits on a channel of capacity one. It never blocks.
+func wakeWaiter(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
