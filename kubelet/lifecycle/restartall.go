@@ -30,6 +30,14 @@ func (v *planner) findRestartCause() *Container {
 	return nil
 }
 
+// awaitsRestartAll reports whether c has exited since an exit that restarts the whole pod, so
+// that its own exit does not end the pod. The order matters: a sidecar that is stopped because
+// the pod has ended restarts nothing.
+func (v *planner) awaitsRestartAll(c *Container) bool {
+	cause := v.findRestartCause()
+	return cause != nil && !c.FinishedAt.Before(cause.FinishedAt)
+}
+
 // planRestartAll restarts all containers in the same sandbox when a container's
 // exit rule asks for it (KEP-5532), and reports whether it is doing so. It
 // stops and removes them; after that the pod starts like a new one, with its

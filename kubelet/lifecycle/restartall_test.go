@@ -34,3 +34,21 @@ func TestExitsBeforeARestartOfAllAreShownThoughTheAPIMissedThem(t *testing.T) {
 		}
 	}
 }
+
+func TestASidecarThatIsStoppedAfterThePodsEndRestartsNothing(t *testing.T) {
+	now := time.Date(2026, 11, 1, 12, 0, 0, 0, time.UTC)
+	pod := &corev1.Pod{Spec: corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "app"}}}}
+	pod.Spec.InitContainers = []corev1.Container{{
+		Name: "sidecar", RestartPolicy: new(corev1.ContainerRestartPolicyAlways), RestartPolicyRules: []corev1.ContainerRestartRule{{
+			Action:    corev1.ContainerRestartRuleActionRestartAllContainers,
+			ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: corev1.ContainerRestartRuleOnExitCodesOpNotIn, Values: []int32{0}},
+		}},
+	}}
+	in := lifecycle.Input{Pod: pod, Sandboxes: []lifecycle.Sandbox{{ID: "s", Ready: true}}, Containers: []lifecycle.Container{
+		{ID: "2", Name: "app", SandboxID: "s", State: lifecycle.Exited, FinishedAt: now.Add(-time.Millisecond)},
+		{ID: "1", Name: "sidecar", SandboxID: "s", State: lifecycle.Exited, ExitCode: 143, FinishedAt: now},
+	}}
+	if got := lifecycle.New().Plan(in, now).Status.Phase; got != corev1.PodSucceeded {
+		t.Errorf("phase %s, want Succeeded", got)
+	}
+}

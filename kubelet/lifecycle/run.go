@@ -42,7 +42,7 @@ func matchesExitCode(r *corev1.ContainerRestartRuleOnExitCodes, code int32) bool
 func (v *planner) initFailed() bool {
 	for _, s := range v.inits {
 		c := v.latest[s.Name]
-		if c != nil && c.State == Exited && c.ExitCode != 0 && !v.sidecars[s.Name] && !shouldRestartInit(v.pod, s, c) {
+		if c != nil && c.State == Exited && c.ExitCode != 0 && !v.sidecars[s.Name] && !shouldRestartInit(v.pod, s, c) && !v.awaitsRestartAll(c) {
 			return true
 		}
 	}
@@ -88,7 +88,7 @@ func (v *planner) containersDone() bool {
 	for i := range v.pod.Spec.Containers {
 		s := &v.pod.Spec.Containers[i]
 		c := v.latest[s.Name]
-		if c == nil || c.State == Running || c.State == Created || shouldRestart(v.pod, s, c) {
+		if c == nil || c.State == Running || c.State == Created || shouldRestart(v.pod, s, c) || v.awaitsRestartAll(c) {
 			return false
 		}
 	}

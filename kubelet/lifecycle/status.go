@@ -211,7 +211,7 @@ func (v *planner) showCrashLoopBackOff(st *corev1.ContainerStatus, s *corev1.Con
 	if isInit {
 		again = v.sidecars[s.Name] || shouldRestartInit(v.pod, s, c)
 	}
-	if !again || v.terminating || v.hasEnded() {
+	if !again || v.terminating || v.hasEnded() || v.containersDone() || v.initFailed() {
 		return
 	}
 	w := v.machine.failedSteps[s.Name]
