@@ -99,7 +99,7 @@ func (l *Layout) checkNextValue(d *json.Decoder) error {
 	opening, ok := token.(json.Delim)
 	if !ok {
 		if l.isQuantity {
-			return checkText(fmt.Sprint(token))
+			return CheckText(fmt.Sprint(token))
 		}
 		return nil
 	}
@@ -149,7 +149,7 @@ func (l *Layout) CheckProtobuf(message []byte) error {
 		var err error
 		switch i := slices.IndexFunc(l.fields, func(f field) bool { return f.number == number }); {
 		case l.isQuantity && number == textNumber:
-			err = checkText(string(value))
+			err = CheckText(string(value))
 		case i >= 0 && wireType != protowire.BytesType:
 			err = fmt.Errorf("read protobuf: field %d has the wrong type", number)
 		case i >= 0:

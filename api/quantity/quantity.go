@@ -22,14 +22,14 @@ const (
 
 // Parse is resource.ParseQuantity for a text that may be vast.
 func Parse(text string) (resource.Quantity, error) {
-	if err := checkText(text); err != nil {
+	if err := CheckText(text); err != nil {
 		return resource.Quantity{}, err
 	}
 	return resource.ParseQuantity(text)
 }
 
-// checkText refuses a vast quantity. What is no quantity at all it leaves to the library.
-func checkText(text string) error {
+// CheckText refuses a vast quantity. What is no quantity at all it leaves to the library.
+func CheckText(text string) error {
 	text = strings.TrimSpace(text)
 	if len(text) > maxLength {
 		return fmt.Errorf("quantity %.20q...: it may have %d characters at most", text, maxLength)

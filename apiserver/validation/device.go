@@ -14,8 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
-	"k8s.io/apiserver/pkg/cel/environment"
-	dracel "k8s.io/dynamic-resource-allocation/cel"
 )
 
 // checkEach validates a list of at most limit items with distinct keys. A
@@ -242,34 +240,6 @@ func checkWantedDevices(p *problems, at *field.Path, selectors []resourcev1.Devi
 func (p *problems) checkPositiveCount(at *field.Path, n int64) {
 	if n <= 0 {
 		p.addInvalid(at, n, "must be greater than zero")
-	}
-}
-
-// checkDeviceSelectors validates CEL selectors. Those that are stored already
-// are not compiled again.
-func checkDeviceSelectors(p *problems, path *field.Path, list []resourcev1.DeviceSelector, stored bool) {
-	checkEach[resourcev1.DeviceSelector, string](p, path, list, resourcev1.DeviceSelectorsMaxSize, nil, func(at *field.Path, s *resourcev1.DeviceSelector) {
-		if s.CEL == nil {
-			p.addRequired(at.Child("cel"), "")
-			return
-		}
-		if !stored {
-			checkDeviceExpression(p, at.Child("cel", "expression"), s.CEL.Expression)
-		}
-	})
-}
-
-func checkDeviceExpression(p *problems, at *field.Path, text string) {
-	if len(text) > resourcev1.CELSelectorExpressionMaxLength {
-		p.addErrors(field.TooLong(at, "", resourcev1.CELSelectorExpressionMaxLength))
-		return
-	}
-	level := environment.NewExpressions
-	result := dracel.GetCompiler(dracel.Features{EnableConsumableCapacity: true}).CompileCELExpression(text, dracel.Options{EnvType: &level})
-	if result.Error != nil {
-		p.addErrors(celError(at, text, result.Error))
-	} else {
-		p.forbidIf(at, result.MaxCost > resourcev1.CELSelectorExpressionMaxCost, "too complex, exceeds cost limit")
 	}
 }
 
