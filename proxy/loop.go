@@ -295,7 +295,7 @@ func (l *syncLoop) applyChange(ctx context.Context, ch lb.Change, changed map[st
 	} else if err != nil {
 		return fmt.Errorf("apply services: %w", err)
 	}
-	var reap []lb.Service
+	var reap, added []lb.Service
 	var left []lb.Front // fronts that still have a former service
 	for _, f := range ch.Remove {
 		delete(l.written, f)
@@ -317,6 +317,9 @@ func (l *syncLoop) applyChange(ctx context.Context, ch lb.Change, changed map[st
 			l.refused[s.Front] = now
 			continue
 		}
+		if _, had := l.written[s.Front]; !had && s.Front.Protocol == lb.TCP && !s.Front.Addr.IsUnspecified() {
+			added = append(added, s)
+		}
 		delete(l.refused, s.Front)
 		l.written[s.Front] = s
 		reap = append(reap, s)
@@ -327,6 +330,11 @@ func (l *syncLoop) applyChange(ctx context.Context, ch lb.Change, changed map[st
 		}
 	}
 	l.log.DebugContext(ctx, "services applied", "set", len(ch.Set), "removed", len(ch.Remove), "refused", len(refused))
+	if len(added) > 0 {
+		if err := l.cfg.Backend.Reap(ctx, added); err != nil { // the fronts work all the same
+			l.log.WarnContext(ctx, "connections that began before their service may hang", "err", err)
+		}
+	}
 	reap = slices.DeleteFunc(reap, func(s lb.Service) bool { return s.Front.Protocol != lb.UDP })
 	if len(reap) == 0 {
 		return nil

@@ -39,7 +39,8 @@ type Backend interface {
 	// it again is safe. It neither keeps nor changes the slices.
 	Apply(ctx context.Context, ch lb.Change) error
 	// Reap deletes connectionless flows to the services' fronts whose backend is
-	// none of theirs any more.
+	// none of theirs any more, and unanswered TCP connections that began before
+	// their front. It reads all of the kernel's connections.
 	Reap(ctx context.Context, services []lb.Service) error
 	// Forget makes the next Apply read the kernel's state, which another program
 	// may have changed.

@@ -164,6 +164,9 @@ func TestTheKernelFollowsTheCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.becomes(t, "ns/b 10.1.0.2")
+	if n := p.kernel.Reaped(); n != 2 {
+		t.Errorf("the flows of %d services were reaped; want those of the two TCP fronts when they were new", n)
+	}
 }
 
 func TestAnAddressPassesFromOneServiceToTheNext(t *testing.T) {

@@ -1,7 +1,7 @@
 // Package flow deletes entries of the kernel's connection tracking.
 //
-// Its invariant: only flows of connectionless protocols to a given service are
-// deleted; TCP connections end by themselves when their backend is gone.
+// Its invariant: no TCP connection that was answered is deleted; those end by
+// themselves when their backend is gone.
 package flow
 
 import (
@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/network/lb"
@@ -21,12 +22,16 @@ import (
 // Reap deletes, in the network namespace at the path (empty: the process's), the
 // UDP flows to services' fronts whose backend is none of the service's any more.
 // Else a client that keeps its port would send to a dead address for as long as
-// it sends. Services of other protocols are ignored.
+// it sends.
+//
+// Of TCP it deletes the attempts that passed before the front was there. Only a
+// connection's first packet is translated, so the client would repeat its SYN in
+// vain for two minutes. Services of SCTP are ignored.
 func Reap(netns string, services []lb.Service) error {
 	f := liveBackends{}
 	families := map[netlink.InetFamily]bool{}
 	for _, s := range services {
-		if s.Front.Protocol != lb.UDP {
+		if s.Front.Protocol == lb.SCTP {
 			continue
 		}
 		live := map[netip.AddrPort]bool{}
@@ -43,14 +48,14 @@ func Reap(netns string, services []lb.Service) error {
 	if len(f) == 0 {
 		return nil
 	}
-	nl, err := openConntrack(netns)
+	conntrack, err := openConntrack(netns)
 	if err != nil {
 		return err
 	}
-	defer nl.Close()
+	defer conntrack.Close()
 	var errs []error
 	for family := range families {
-		if _, err := nl.ConntrackDeleteFilters(netlink.ConntrackTable, family, f); err != nil && !errors.Is(err, unix.ENOENT) {
+		if _, err := conntrack.ConntrackDeleteFilters(netlink.ConntrackTable, family, f); err != nil && !errors.Is(err, unix.ENOENT) {
 			errs = append(errs, fmt.Errorf("forget flows: %w", err))
 		}
 	}
@@ -63,18 +68,18 @@ func openConntrack(path string) (*netlink.Handle, error) {
 		return nil, err
 	}
 	if !h.IsOpen() {
-		nl, err := netlink.NewHandle(unix.NETLINK_NETFILTER)
+		conntrack, err := netlink.NewHandle(unix.NETLINK_NETFILTER)
 		if err != nil {
 			return nil, fmt.Errorf("open conntrack: %w", err)
 		}
-		return nl, nil
+		return conntrack, nil
 	}
 	defer h.Close()
-	nl, err := netlink.NewHandleAt(h, unix.NETLINK_NETFILTER)
+	conntrack, err := netlink.NewHandleAt(h, unix.NETLINK_NETFILTER)
 	if err != nil {
 		return nil, fmt.Errorf("open conntrack: %w", err)
 	}
-	return nl, nil
+	return conntrack, nil
 }
 
 // liveBackends has the backends of each front that is looked at.
@@ -82,10 +87,14 @@ type liveBackends map[lb.Front]map[netip.AddrPort]bool
 
 // MatchConntrackFlow implements netlink's filter: true deletes the flow.
 func (f liveBackends) MatchConntrackFlow(c *netlink.ConntrackFlow) bool {
+	dst := addrPort(c.Forward.DstIP, c.Forward.DstPort)
+	if tcp, ok := c.ProtoInfo.(*netlink.ProtoInfoTCP); ok && tcp.State == nl.TCP_CONNTRACK_SYN_SENT {
+		_, isFront := f[lb.Front{Addr: dst.Addr(), Protocol: lb.TCP, Port: dst.Port()}]
+		return isFront && addrPort(c.Reverse.SrcIP, c.Reverse.SrcPort) == dst
+	}
 	if c.Forward.Protocol != uint8(lb.UDP) {
 		return false
 	}
-	dst := addrPort(c.Forward.DstIP, c.Forward.DstPort)
 	live, ok := f[lb.Front{Addr: dst.Addr(), Protocol: lb.UDP, Port: dst.Port()}]
 	if !ok {
 		all := netip.IPv4Unspecified()

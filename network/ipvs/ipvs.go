@@ -90,8 +90,8 @@ func (b *Balancer) Forget() {
 	b.table.Forget()
 }
 
-// Reap deletes the connectionless flows to these services whose backend is none of theirs any
-// more. IPVS forgets its own with their server.
+// Reap deletes the stale flows to these services, as [nft.Table.Reap] does.
+// IPVS forgets its own with their server.
 func (b *Balancer) Reap(ctx context.Context, services []lb.Service) error {
 	return b.table.Reap(ctx, services)
 }

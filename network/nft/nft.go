@@ -479,8 +479,7 @@ func (t *Table) recordWrittenLocked(c *nftables.Conn, ch lb.Change) error {
 	return errors.Join(errs...)
 }
 
-// Reap deletes the connectionless flows to these services whose backend is none
-// of theirs any more.
+// Reap deletes the stale flows to these services; see [flow.Reap].
 func (t *Table) Reap(_ context.Context, services []lb.Service) error {
 	return flow.Reap(t.cfg.NetNS, services)
 }

@@ -28,6 +28,7 @@ type Kernel struct {
 	refuse   map[lb.Front]error
 	lost     []func() // watchers
 	writes   int
+	reaped   int
 }
 
 type client struct {
@@ -53,6 +54,13 @@ func (k *Kernel) Writes() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.writes
+}
+
+// Reaped returns how many services have been given to Reap so far.
+func (k *Kernel) Reaped() int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.reaped
 }
 
 // Fail makes every further write fail with err, until it is nil.
@@ -122,6 +130,7 @@ func (f *Fake) Apply(_ context.Context, ch lb.Change) error {
 func (f *Fake) Reap(_ context.Context, services []lb.Service) error {
 	f.k.mu.Lock()
 	defer f.k.mu.Unlock()
+	f.k.reaped += len(services)
 	for _, s := range services {
 		for flow, at := range f.k.flows {
 			if s.Front.Protocol == lb.UDP && !s.Leads(at) {

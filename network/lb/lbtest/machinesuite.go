@@ -1,10 +1,13 @@
 package lbtest
 
 import (
+	"net"
 	"net/netip"
 	"testing"
+	"time"
 
 	"skein.dev/skein/network/lb"
+	"skein.dev/skein/network/ns"
 )
 
 // Run runs the suite on machines with IPv4 or with IPv6 addresses, and the tests of what fronts
@@ -27,6 +30,7 @@ func (a Adapter) Run(t *testing.T, v6 bool) {
 		{"a front may be at an address of the machine", testFrontOnMachine},
 		{"a backend may be on the machine itself", testBackendOnMachine},
 		{"a connection outlives the removal of its backend", testOpenConnection},
+		{"a connection that began before its front arrives after it", testEarlyConnection},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.test(t, NewMachine(t, v6, a)) })
 	}
@@ -192,5 +196,33 @@ func testOpenConnection(t *testing.T, m *Machine) {
 		if r, err := ask(); r.Server != m.Server(0) {
 			t.Errorf("with the backends %v: got %v, %v; want server 0", now, r, err)
 		}
+	}
+}
+
+// A client may know a new Service sooner than this machine's kernel does. A second SYN from the
+// same port stands for its retransmission.
+func testEarlyConnection(t *testing.T, m *Machine) {
+	t.Helper()
+	b, f := m.Open(t), frontAt(m.VIP, 80)
+	Lead(t, b, m.Server(1), frontAt(m.VIP.Next(), 80)) // connections are tracked from the first front on
+	connect := func(timeout time.Duration) error {
+		return ns.Do(m.Places[Servers-1].Path, func() error {
+			d := net.Dialer{Timeout: timeout, LocalAddr: &net.TCPAddr{Port: 20000}}
+			c, err := d.DialContext(t.Context(), "tcp", netip.AddrPortFrom(f.Addr, f.Port).String())
+			if err != nil {
+				return err
+			}
+			return c.Close()
+		})
+	}
+	if err := connect(200 * time.Millisecond); err == nil {
+		t.Fatal("connected before there was a front")
+	}
+	Lead(t, b, m.Server(0), f)
+	if err := b.Reap(t.Context(), []lb.Service{{Front: f, Backends: []netip.AddrPort{m.Server(0)}}}); err != nil {
+		t.Fatal(err)
+	}
+	if err := connect(Patience); err != nil {
+		t.Error(err)
 	}
 }
