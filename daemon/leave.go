@@ -259,11 +259,11 @@ func (l *leaving) markLeaving(ctx context.Context, yes bool) error {
 	return nil
 }
 
-// deleteObjects deletes the Node and the Peer. The Peer goes last, so that a removal
-// that was cut off can be repeated.
+// deleteObjects deletes the Node and the Peer. The Peer goes after the Node, so that a
+// removal that was cut off can be repeated.
 func (l *leaving) deleteObjects(ctx context.Context) error {
-	if err := l.client.CoreV1().Nodes().Delete(ctx, l.name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("delete node: %w", err)
+	if err := l.deleteNode(ctx); err != nil {
+		return err
 	}
 	if !l.kubeletRuns {
 		if err := l.deletePods(ctx); err != nil {
@@ -272,6 +272,14 @@ func (l *leaving) deleteObjects(ctx context.Context) error {
 	}
 	if err := l.peers.Delete(ctx, l.name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("delete peer: %w", err)
+	}
+	// Until now a worker's kubelet was let in, and may have registered its Node again.
+	return l.deleteNode(ctx)
+}
+
+func (l *leaving) deleteNode(ctx context.Context) error {
+	if err := l.client.CoreV1().Nodes().Delete(ctx, l.name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+		return fmt.Errorf("delete node: %w", err)
 	}
 	return nil
 }

@@ -167,3 +167,27 @@ func TestALeaveGoesOnThroughAnotherPeerWhenItsHelperFails(t *testing.T) {
 		t.Errorf("the failing peer was asked %d times, the other for %q, want %q", asked.Load(), patched, want)
 	}
 }
+
+func TestANodeThatIsRegisteredAgainDuringTheLeaveDoesNotStay(t *testing.T) {
+	t.Parallel()
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w1"}}
+	client := fake.NewClientset(node)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if err := client.Tracker().Add(node); err != nil { // just before the Peer is deleted
+			t.Error(err)
+		}
+		w.WriteHeader(http.StatusNoContent)
+	}))
+	defer server.Close()
+	peers, err := newPeerClient(&rest.Config{Host: server.URL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := &leaving{client: client, peers: peers, name: node.Name, kubeletRuns: true}
+	if err := l.deleteObjects(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := client.CoreV1().Nodes().Get(t.Context(), node.Name, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
+		t.Errorf("got %v, want the node gone", err)
+	}
+}
