@@ -11,7 +11,7 @@ LDFLAGS  = -s -w -X main.version=$(VERSION) $(KUBE_VERSION)
 AS_BUILT = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build witness images engines up down test test-vm sim chaos nightly bench lint generate clean
+.PHONY: help deps build witness images engines up down test test-vm sim chaos nightly nightly-tests bench lint generate clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -70,7 +70,14 @@ sim: ## SEEDS=500 histories of simulated meshes under faults
 chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED=n has the same ones again
 	$(AS_BUILT) $(GO) run ./tests/chaos -minutes $(or $(MINUTES),30) $(if $(SEED),-seed $(SEED))
 
-nightly: test-vm clients ecosystem gateway flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage conformance-dra chaos browser browser-large ## what is too long for CI: run it before a release
+# On two cores they take some five hours; docs/conformance.md has the last run of each.
+PARTS ?= test-vm clients ecosystem gateway flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
+	conformance-dra chaos browser browser-large nightly-tests
+
+nightly: ## what is too long for CI: run it before a release; a part that fails stops no other [PARTS=...]
+	$(MAKE) -k $(PARTS)
+
+nightly-tests: build images ## the Go tests that are too long for CI
 	NIGHTLY=1 $(GOTEST) -run TestLargeMesh ./gossip
 	NIGHTLY=1 $(GOTEST) -timeout 10m -count 1 -run TestAHumanWhoIsWrong ./tests/e2e # it shows that the test of fencing would see two writers
 	$(AS_BUILT) $(GO) run ./tests/chaos -unfenced # and so would chaos

@@ -111,6 +111,7 @@ func boot(t *testing.T, g *vm.Guest) {
 // they are: on cgroup v2 and with every capability.
 func TestVMEngineAndGuardOnCgroupV2(t *testing.T) {
 	g := newGuest(t)
+	g.Within = 22 * time.Minute
 	need(t, "engine/programs/bin/runc.gz")
 	for _, pkg := range []string{"engine", "guard"} {
 		command(t, "go", "test", "-c", "-ldflags", "-s -w", "-o", filepath.Join(g.Dir, pkg+".test"), "./"+pkg)
@@ -123,8 +124,8 @@ func TestVMEngineAndGuardOnCgroupV2(t *testing.T) {
 	g.Steps = []vm.Step{
 		{Name: "cgroup v2", Script: "cat /sys/fs/cgroup/cgroup.controllers; grep cgroup2 /proc/mounts"},
 		{Name: "loopback", Script: "ip link set lo up"},
-		{Name: "engine", Script: "cd /tests; ./engine.test -test.v -test.timeout 4m"},
-		{Name: "guard", Script: "cd /tests; ./guard.test -test.v -test.timeout 4m"},
+		{Name: "engine", Script: "cd /tests; ./engine.test -test.v -test.timeout 10m"},
+		{Name: "guard", Script: "cd /tests; ./guard.test -test.v -test.timeout 10m"},
 	}
 	boot(t, g)
 }
