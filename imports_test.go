@@ -37,14 +37,14 @@ var allowed = map[string][]string{
 	"backup":      {"api"},
 	"monitor":     {"api"},
 	"dashboard":   {"api"},
+	"cloud":       {"api"},
 	"daemon": {
 		"api", "identity", "link", "network", "guard", "raftstore", "gossip", "apiserver", "logs",
 		"sched", "controllers", "engine", "kubelet", "proxy", "policy", "ingress", "dnsaddon", "localdisk", "upgrade", "backup",
-		"monitor",
-		"dashboard",
+		"monitor", "dashboard", "cloud",
 	},
 	"lab":      {"api"},
-	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "backup", "daemon", "upgrade", "dashboard"}, // daemon: only its Config, which the flags fill
+	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "backup", "daemon", "upgrade", "dashboard", "cloud"}, // daemon: only its Config, which the flags fill; cloud: the lab is served as one
 	"cmd":      {"cli", "daemon", "engine", "guard", "network"},
 	"tests":    {"api", "lab"},
 	"examples": {},

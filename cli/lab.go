@@ -12,8 +12,10 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"skein.dev/skein/cloud/rpc"
 	"skein.dev/skein/daemon"
 	"skein.dev/skein/lab"
 )
@@ -124,6 +126,7 @@ func newLabUp(c Config, f *labFlags) *cobra.Command {
 	cmd.Flags().IntVar(&m.Workers, "workers", 0, "how many workers beside them (default those that the lab has)")
 	cmd.Flags().StringVar((*string)(&m.Network.IPFamily), "ip-family", "", "addresses of a new lab's machines, pods and Services: ipv4 (default), ipv6 or dual")
 	cmd.Flags().StringVar(&m.Network.Overlay, "overlay", "", "the peers' --overlay in a new lab (default auto)")
+	cmd.Flags().BoolVar(&m.Network.Cloud, "cloud", false, "a new lab is its peers' cloud provider, with routes to pods and load balancers")
 	cmd.Flags().StringToStringVar(&m.Settings, "set", nil, "flags of skein up for the machines that are added, as proxy-mode=ipvs,monitoring=false")
 	cmd.Flags().StringVar(&images, "images", "", "directory whose .tar files are imported as images on every peer")
 	cmd.Flags().BoolVar(&m.Internet, "internet", false, "let the peers pull images from wherever this machine can; pods have no way out all the same")
@@ -270,7 +273,26 @@ func newLabForward(f *labFlags) *cobra.Command {
 	return &cobra.Command{
 		Use: "forward", Hidden: true, Args: cobra.NoArgs, Short: "Forward loopback ports into the lab (the lab does this)",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return lab.Forward(cmd.Context(), strings.TrimSpace(f.dir))
+			dir := strings.TrimSpace(f.dir)
+			both, ctx := errgroup.WithContext(cmd.Context())
+			both.Go(func() error { return lab.Forward(ctx, dir) })
+			both.Go(func() error { return serveLabCloud(ctx, dir) })
+			return both.Wait()
 		},
 	}
+}
+
+// serveLabCloud answers as the cloud provider of a lab that has one, until ctx ends.
+func serveLabCloud(ctx context.Context, dir string) error {
+	l, err := lab.ListenAsCloud(ctx, dir)
+	if err != nil || l == nil {
+		return err
+	}
+	defer l.Close()
+	provider, err := lab.OpenCloud(ctx, dir)
+	if err != nil {
+		return err
+	}
+	defer provider.Close()
+	return rpc.Serve(ctx, l, provider)
 }

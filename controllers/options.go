@@ -138,7 +138,7 @@ func explainRefusal(flag string) string {
 		{"secondary-node large-cluster", "while most nodes are lost nothing is evicted, whatever their number and zones"},
 		{"sync-period reconcile-sync batch-period", "the controller acts on each change at once, and has no such period"},
 		{"pv-recycler flex-volume provision", "volumes are made and emptied by their drivers alone"},
-		{"cloud cluster-name route-", "there is no cloud provider"},
+		{"cloud cluster-name route-", "--cloud-provider and --cloud-config are flags of the peer; the cloud's controllers have no others"},
 		{"controllers enable-garbage-collector", "--controllers says which controllers run"},
 		{"concurrent- mirroring-max", "that number is fixed"},
 	} {

@@ -56,6 +56,12 @@ func (s Selection) Runs(name string) bool {
 	}
 }
 
+// LoadBalancers names the controller that gives Services addresses of the mesh's own.
+const LoadBalancers = "service-lb-controller"
+
+// DisableUnlessNamed takes a controller out of those that "*" stands for. s comes from [Select].
+func (s Selection) DisableUnlessNamed(name string) { s.off[name] = !s.on[name] }
+
 // None reports whether no controller is to run at all.
 func (s Selection) None() bool { return !slices.ContainsFunc(Names(), s.Runs) }
 

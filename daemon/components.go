@@ -47,7 +47,7 @@ func (c *Config) checkParts() error {
 	if _, err := controllers.ParseOptions(c.ControllerFlags); err != nil {
 		return fmt.Errorf("controller-options: %w", err)
 	}
-	return nil
+	return c.Cloud.Check()
 }
 
 // declinedRoles returns the roles that this peer never holds.

@@ -220,6 +220,7 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 		TLS: n.nodeAPI.serving, ImportImages: n.engine.Import,
 		Authorize: refuseBrowsers(n.nodeAPI.authorize), Limit: n.clients.Limit, Version: n.version, HostPorts: &n.hostPorts, Isolate: n.isolatePod, Labels: n.topologyLabels(),
 		RuntimeHangs: n.replaceEngine, Standalone: n.record.Worker, Metrics: n.nodeAPI.metrics, History: &n.historyAPI,
+		InCloud: n.Cloud.Name != "" && !n.record.BehindNAT, // no cloud knows its address in the tunnel
 	}
 	if n.exchange != nil {
 		c.ImagePeers, c.TakeImage, c.Metrics = imagePeers{n.exchange}, n.exchange.TakeImported, append(c.Metrics, n.exchange.Metrics())

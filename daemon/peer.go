@@ -33,6 +33,7 @@ import (
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/kinds"
 	"skein.dev/skein/backup"
+	"skein.dev/skein/cloud"
 	"skein.dev/skein/controllers"
 	"skein.dev/skein/dashboard"
 	"skein.dev/skein/gossip"
@@ -84,6 +85,7 @@ type peer struct {
 	programs        *upgrade.Server // replaces the program of this peer, and passes on what is for others
 	sched           *sched.Scheduler
 	control         *controllers.Controllers
+	cloud           *cloud.Controllers   // nil: there is no provider, or an external one
 	announcer       *announce.Announcer  // of addresses of pools and of the API
 	suspicions      *announce.Suspicions // the ingress's view of the peers
 	schedMetrics    *metrics.Common      // of the scheduler's process and requests
@@ -392,8 +394,11 @@ func (p *peer) makeScheduler(ctx context.Context) error {
 
 // makeControllers makes the controllers that the flags select, each as a user of its own.
 func (p *peer) makeControllers(ctx context.Context) error {
-	selection, err := controllers.Select(p.Controllers)
+	selection, err := p.selectControllers()
 	if err != nil {
+		return err
+	}
+	if err := p.makeCloud(selection); err != nil {
 		return err
 	}
 	options, err := controllers.ParseOptions(p.ControllerFlags)

@@ -49,6 +49,9 @@ func (p *peer) listParts() []Part {
 	if p.control != nil {
 		parts = append(parts, Part{Name: "controllers", Run: p.whenAuthorized(p.newRoleRunner(role.Controllers, p.control.Run).Run), Restart: true})
 	}
+	if p.cloud != nil {
+		parts = append(parts, Part{Name: "cloud", Run: p.whenAuthorized(p.newRoleRunner(role.Controllers, p.runCloud).Run), Restart: true})
+	}
 	parts = append(parts,
 		Part{Name: "metrics", Run: p.serveRoleMetrics}, // of scheduler and controllers
 		Part{Name: "disks", Run: p.taintFailingDisks, Restart: true},

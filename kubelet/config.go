@@ -95,6 +95,9 @@ type Config struct {
 	// Labels are set when the Node is registered, and again when they have been
 	// removed.
 	Labels map[string]string
+	// InCloud leaves the Node's initialization, addresses and topology to a cloud's controller, as
+	// upstream's --cloud-provider=external does.
+	InCloud bool
 	// HostPorts receives the host ports of running pods; nil if the network
 	// plugin opens them.
 	HostPorts *lb.Feed

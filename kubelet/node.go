@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/netip"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	listers "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
+	cloudapi "k8s.io/cloud-provider/api"
 
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/nodestatus"
@@ -258,8 +261,27 @@ func (n *nodeSyncer) syncNode(ctx context.Context) error {
 // newNode returns the Node object for the registration.
 func (n *nodeSyncer) newNode() *corev1.Node {
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.cfg.NodeName}, Spec: corev1.NodeSpec{Taints: n.cfg.Settings.RegisterWithTaints}}
+	if n.cfg.InCloud {
+		taint := corev1.Taint{Key: cloudapi.TaintExternalCloudProvider, Value: "true", Effect: corev1.TaintEffectNoSchedule}
+		node.Spec.Taints = append(slices.DeleteFunc(slices.Clone(node.Spec.Taints), func(t corev1.Taint) bool { return t.MatchTaint(&taint) }), taint)
+	}
 	n.setLabelsAndCIDRs(node)
 	return node
+}
+
+// formatProvidedIPs returns the addresses that a cloud's controller must put first, as upstream's
+// --node-ip has them: the primary one, and one of the other family if pods have two.
+func (c *Config) formatProvidedIPs() string {
+	first := c.NodeIPs[0]
+	if i := slices.IndexFunc(c.NodeIPs, func(a netip.Addr) bool { return a.Is4() != first.Is4() }); i > 0 && len(c.PodCIDRs) > 1 {
+		return first.String() + "," + c.NodeIPs[i].String()
+	}
+	return first.String()
+}
+
+// isCloudLabel reports whether a cloud's controller sets the label, and restores it whenever it is changed.
+func isCloudLabel(key string) bool {
+	return key == corev1.LabelTopologyZone || key == corev1.LabelTopologyRegion || key == corev1.LabelInstanceTypeStable
 }
 
 // setLabelsAndCIDRs adds missing labels, annotations, pod CIDRs and the provider's id, and
@@ -274,7 +296,7 @@ func (n *nodeSyncer) setLabelsAndCIDRs(node *corev1.Node) bool {
 	want[corev1.LabelArchStable], want["beta.kubernetes.io/arch"] = runtime.GOARCH, runtime.GOARCH
 	changed := false
 	for k, v := range want {
-		if node.Labels[k] != v {
+		if has := node.Labels[k]; has != v && (has == "" || !n.cfg.InCloud || !isCloudLabel(k)) {
 			if node.Labels == nil {
 				node.Labels = map[string]string{}
 			}
@@ -285,6 +307,10 @@ func (n *nodeSyncer) setLabelsAndCIDRs(node *corev1.Node) bool {
 	// Upstream's kubelet always says this. Programs count on it: Flannel crashes on a Node without annotations.
 	if key := "volumes.kubernetes.io/controller-managed-attach-detach"; node.Annotations[key] == "" {
 		metav1.SetMetaDataAnnotation(&node.ObjectMeta, key, "true")
+		changed = true
+	}
+	if key := cloudapi.AnnotationAlphaProvidedIPAddr; n.cfg.InCloud && len(n.cfg.NodeIPs) > 0 && node.Annotations[key] != n.cfg.formatProvidedIPs() {
+		metav1.SetMetaDataAnnotation(&node.ObjectMeta, key, n.cfg.formatProvidedIPs())
 		changed = true
 	}
 	if id := n.cfg.Settings.ProviderID; node.Spec.ProviderID == "" && id != "" {
@@ -312,7 +338,7 @@ func (n *nodeSyncer) setNodeStatus(node *corev1.Node) {
 	}
 	n.ready = notReady == nil
 	nodestatus.Facts{
-		Name: n.cfg.NodeName, Addresses: n.cfg.hostIPs(), Port: n.cfg.nodeAPIPort(), System: system,
+		Name: n.cfg.NodeName, Addresses: n.cfg.hostIPs(), InCloud: n.cfg.InCloud, Port: n.cfg.nodeAPIPort(), System: system,
 		Capacity: n.nodeCapacity(), Allocatable: n.nodeAllocatable(), Runtime: n.state.health, Images: n.images,
 		Pressure: n.evictions.nodeConditions(), NotReady: notReady,
 	}.Apply(&node.Status, time.Now())

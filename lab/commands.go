@@ -3,6 +3,7 @@ package lab
 import (
 	"encoding/json"
 	"fmt"
+	"path/filepath"
 
 	"skein.dev/skein/api/atomicfile"
 )
@@ -46,6 +47,9 @@ func writeConfig(p Peer) error {
 	}
 	if p.Overlay != "" {
 		flags["overlay"] = p.Overlay
+	}
+	if p.Cloud {
+		flags["cloud-provider"] = "unix://" + CloudSocket(filepath.Dir(p.Dir))
 	}
 	for name, value := range p.Settings {
 		flags[name] = value

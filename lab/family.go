@@ -2,6 +2,7 @@ package lab
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 
@@ -24,6 +25,8 @@ type Network struct {
 	IPFamily IPFamily `json:"ipFamily,omitempty"`
 	// Overlay is the peers' --overlay; empty: their default.
 	Overlay string `json:"overlay,omitempty"`
+	// Cloud says that the lab is the peers' cloud provider: see [Cloud].
+	Cloud bool `json:"cloud,omitempty"`
 }
 
 // chooseNetwork gives a new lab the network that is wanted. Of one that exists it fails if
@@ -32,6 +35,9 @@ func (s *state) chooseNetwork(want Network) error {
 	if len(s.Peers) == 0 {
 		s.Network = want
 		return nil
+	}
+	if want.Cloud && !s.Cloud {
+		return hint.Add(errors.New("cloud: the lab was made without"), "`skein lab down` first")
 	}
 	for _, setting := range []struct{ name, want, has string }{
 		{"ip-family", string(want.IPFamily), string(cmp.Or(s.IPFamily, IPv4))},

@@ -49,7 +49,11 @@ func isReady(ctx context.Context, dial func(ctx context.Context, network, addr s
 		DialContext: dial, DisableKeepAlives: true,
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the lab itself has made the way there
 	}}
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://peer/readyz", http.NoBody)
+	return answersOK(ctx, &client, "https://peer/readyz")
+}
+
+func answersOK(ctx context.Context, client *http.Client, url string) bool {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
 		return false
 	}

@@ -16,11 +16,8 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"skein.dev/skein/api/duplex"
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/api/osthread"
 )
 
 // A lab that may reach the world does so through an HTTP proxy at the fabric's
@@ -64,16 +61,8 @@ func proxyEnv(f IPFamily) []string {
 }
 
 // listenOutside listens at the proxy's address in the fabric.
-func listenOutside(ctx context.Context, dir string, f IPFamily) (ln net.Listener, err error) {
-	err = osthread.Do(func() error {
-		if err := enterNamespace(namespacePath(dir, fabricNS), unix.CLONE_NEWNET); err != nil {
-			return err
-		}
-		var lc net.ListenConfig
-		var err error
-		ln, err = lc.Listen(ctx, "tcp", proxyAddress(f).String())
-		return err
-	})
+func listenOutside(ctx context.Context, dir string, f IPFamily) (net.Listener, error) {
+	ln, err := listenWithin(ctx, namespacePath(dir, fabricNS), proxyAddress(f).String())
 	if err != nil {
 		return nil, fmt.Errorf("serve the lab's way out: %w", err)
 	}

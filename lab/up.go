@@ -139,10 +139,11 @@ func (l *Lab) planPeer(ctx context.Context, s *state, p Peer, port int) (int, er
 	return 1, nil
 }
 
-// freePort returns the preferred loopback port, or any if that is taken.
+// freePort returns the preferred loopback port, or another if that is taken. The kernel's choice comes
+// last: any connection may get that one before the forwarder listens.
 func freePort(ctx context.Context, preferred int) (int, error) {
 	var lc net.ListenConfig
-	for _, port := range []int{preferred, 0} {
+	for _, port := range []int{preferred, preferred + 1000, preferred + 2000, preferred + 3000, 0} {
 		ln, err := lc.Listen(ctx, "tcp", loopbackAddress(port))
 		if err != nil {
 			continue

@@ -23,6 +23,8 @@ type Facts struct {
 	Name string
 	// Addresses are the node's IP addresses, the one of the primary family first.
 	Addresses []string
+	// InCloud keeps the addresses that a cloud's controller has written, while the first of ours is among them.
+	InCloud bool
 	// Port is the node API's; 0 if it is not served.
 	Port int32
 	// System identifies machine, operating system and kubelet. The runtime's
@@ -44,15 +46,7 @@ type Facts struct {
 func (f Facts) Apply(st *corev1.NodeStatus, now time.Time) {
 	advertised := st.Capacity
 	st.Capacity, st.Allocatable = withExtendedResources(advertised, f.Capacity), withExtendedResources(advertised, f.Allocatable)
-	// A cloud's controller, or a user, knows the addresses that the machine itself does not have.
-	others := slices.DeleteFunc(slices.Clone(st.Addresses), func(a corev1.NodeAddress) bool {
-		return a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeHostName
-	})
-	st.Addresses, st.DeclaredFeatures = nil, listDeclaredFeatures()
-	for _, ip := range f.Addresses {
-		st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: ip})
-	}
-	st.Addresses = append(append(st.Addresses, others...), corev1.NodeAddress{Type: corev1.NodeHostName, Address: f.Name})
+	st.Addresses, st.DeclaredFeatures = f.mergeAddresses(st.Addresses), listDeclaredFeatures()
 	if f.Port > 0 {
 		st.DaemonEndpoints.KubeletEndpoint.Port = f.Port
 	}
@@ -72,6 +66,21 @@ func (f Facts) Apply(st *corev1.NodeStatus, now time.Time) {
 		}
 	}
 	f.setConditions(st, now)
+}
+
+// mergeAddresses returns the node's addresses. A cloud's controller, or a user, knows those that the
+// machine itself does not have.
+func (f Facts) mergeAddresses(have []corev1.NodeAddress) (all []corev1.NodeAddress) {
+	if f.InCloud && slices.ContainsFunc(have, func(a corev1.NodeAddress) bool { return slices.Index(f.Addresses, a.Address) == 0 }) {
+		return have
+	}
+	for _, ip := range f.Addresses {
+		all = append(all, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: ip})
+	}
+	others := slices.DeleteFunc(slices.Clone(have), func(a corev1.NodeAddress) bool {
+		return a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeHostName
+	})
+	return append(append(all, others...), corev1.NodeAddress{Type: corev1.NodeHostName, Address: f.Name})
 }
 
 // listDeclaredFeatures returns the features of KEP-5328 that this kubelet has, sorted.

@@ -117,3 +117,16 @@ func describe(st *corev1.NodeStatus) []string {
 	}
 	return out
 }
+
+func TestTheAddressesOfACloudStayUntilTheMachineMoves(t *testing.T) {
+	clouds := []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "10.0.0.5"}, {Type: corev1.NodeHostName, Address: "ip-10-0-0-5"}}
+	st := corev1.NodeStatus{Addresses: slices.Clone(clouds)}
+	f := nodestatus.Facts{Name: "n1", InCloud: true, Addresses: []string{"10.0.0.5", "fd00::5"}}
+	if f.Apply(&st, time.Time{}); !slices.Equal(st.Addresses, clouds) {
+		t.Errorf("got %v, want the cloud's", st.Addresses)
+	}
+	f.Addresses = []string{"10.0.0.6"}
+	if f.Apply(&st, time.Time{}); st.Addresses[0].Address != "10.0.0.6" {
+		t.Errorf("after a move: got %v", st.Addresses)
+	}
+}

@@ -1,0 +1,213 @@
+// Package cloud runs the controllers of a cloud-controller-manager, upstream's own, in the daemon:
+// those of nodes, their life cycle, routes and load balancers.
+//
+// Its invariant: all that they write carries the fence of the epoch for which they were started,
+// though they know nothing of fences, and pass no context to some of their requests.
+package cloud
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync"
+	"time"
+
+	utilfeature "k8s.io/apiserver/pkg/util/feature"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	cloudprovider "k8s.io/cloud-provider"
+	"k8s.io/cloud-provider/controllers/node"
+	"k8s.io/cloud-provider/controllers/nodelifecycle"
+	"k8s.io/cloud-provider/controllers/route"
+	"k8s.io/cloud-provider/controllers/service"
+	controllermetrics "k8s.io/component-base/metrics/prometheus/controllers"
+	"k8s.io/controller-manager/pkg/features"
+
+	"skein.dev/skein/api/role"
+	"skein.dev/skein/api/sleep"
+)
+
+// The periods are the defaults of upstream's flags.
+const (
+	addressPeriod   = 5 * time.Minute  // node-status-update-frequency
+	lifecyclePeriod = 5 * time.Second  // node-monitor-period
+	routePeriod     = 10 * time.Second // route-reconciliation-period
+)
+
+const (
+	// workers of each controller. Upstream has one, which a load balancer that takes minutes holds up.
+	workers = 4
+	// retryPause is between two attempts to reach the provider.
+	retryPause = 5 * time.Second
+)
+
+// Config configures the controllers.
+type Config struct {
+	Provider Provider
+	// Cluster is the name by which the provider tells this cluster's routes and load balancers.
+	Cluster string
+	// PodCIDRs are the ranges within which routes are this cluster's to delete. Required.
+	PodCIDRs []netip.Prefix
+	// As returns the way to the API for a user. Required.
+	As func(user string) *rest.Config
+	// LeaveServices leaves Services of type LoadBalancer to another controller.
+	LeaveServices bool
+	// Report is told why the controllers do not run, and nil once that is over. Required.
+	Report func(error)
+	// Log is required.
+	Log *slog.Logger
+}
+
+// Controllers are those of one provider.
+type Controllers struct{ cfg Config }
+
+// New declares the feature gates that upstream's controllers ask for.
+func New(cfg Config) (*Controllers, error) {
+	if err := features.SetupCurrentKubernetesSpecificFeatureGates(utilfeature.DefaultMutableFeatureGate); err != nil {
+		return nil, fmt.Errorf("declare feature gates of the cloud's controllers: %w", err)
+	}
+	return &Controllers{cfg}, nil
+}
+
+// Run runs the controllers of all that the provider offers until ctx ends. It waits for a provider
+// that does not answer, and so never fails: the other controllers of the role should stay where they are.
+func (c *Controllers) Run(ctx context.Context, fence role.Fence) error {
+	defer c.cfg.Report(nil)
+	for said := ""; ; {
+		err := c.runProvider(ctx, fence)
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err.Error() != said {
+			said = err.Error()
+			c.cfg.Log.ErrorContext(ctx, "the cloud's controllers do not run", "err", err)
+			c.cfg.Report(err)
+		}
+		_ = sleep.For(ctx, retryPause) // the next attempt sees that ctx has ended
+	}
+}
+
+// runProvider returns nil only when ctx has ended. Its informers are its own, not those of the
+// replica: upstream's controllers never take their handlers back.
+func (c *Controllers) runProvider(ctx context.Context, fence role.Fence) error {
+	provider, err := c.cfg.Provider.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer closeProvider(provider)
+	ctx, cancel := context.WithCancel(ctx)
+	clients := fencedClients{c.cfg.As, fence}
+	factory := informers.NewSharedInformerFactory(clients.ClientOrDie("service-controller"), 0)
+	defer factory.Shutdown()
+	defer cancel()
+	provider.Initialize(clients, ctx.Done())
+	if user, ok := provider.(cloudprovider.InformerUser); ok {
+		user.SetInformers(factory)
+	}
+	loops, err := c.makeLoops(provider, clients, factory)
+	if err != nil {
+		return fmt.Errorf("make controllers of provider %s: %w", provider.ProviderName(), err)
+	}
+	c.cfg.Report(nil)
+	c.cfg.Log.InfoContext(ctx, "the cloud's controllers start", "provider", provider.ProviderName(), "controllers", len(loops))
+	factory.Start(ctx.Done())
+	metrics := controllermetrics.NewControllerManagerMetrics("cloud-controller-manager")
+	var all sync.WaitGroup
+	for _, run := range loops {
+		all.Go(func() { run(ctx, metrics) })
+	}
+	<-ctx.Done()
+	all.Wait()
+	return nil
+}
+
+// loop runs one controller until its context ends.
+type loop func(context.Context, *controllermetrics.ControllerManagerMetrics)
+
+// makeLoops makes the controllers of all that the provider offers, each as upstream's user.
+func (c *Controllers) makeLoops(p cloudprovider.Interface, clients fencedClients, factory informers.SharedInformerFactory) (all []loop, _ error) {
+	nodes := factory.Core().V1().Nodes()
+	_, old := p.Instances()
+	if _, current := p.InstancesV2(); old || current {
+		client := clients.ClientOrDie("node-controller")
+		initializer, err := node.NewCloudNodeController(nodes, client, p, addressPeriod, workers, workers)
+		if err != nil {
+			return nil, err
+		}
+		lifecycle, err := nodelifecycle.NewCloudNodeLifecycleController(nodes, client, p, lifecyclePeriod, workers)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, initializer.RunWithContext, lifecycle.Run)
+	}
+	if routes, ok := p.Routes(); ok {
+		router, err := route.New(routes, clients.ClientOrDie("route-controller"), nodes, c.cfg.Cluster, toIPNets(c.cfg.PodCIDRs))
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, func(ctx context.Context, m *controllermetrics.ControllerManagerMetrics) {
+			router.Run(ctx, routePeriod, m)
+		})
+	}
+	if _, ok := p.LoadBalancer(); ok && !c.cfg.LeaveServices {
+		balancer, err := service.New(p, clients.ClientOrDie("service-controller"), factory.Core().V1().Services(), nodes, c.cfg.Cluster, utilfeature.DefaultFeatureGate)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, func(ctx context.Context, m *controllermetrics.ControllerManagerMetrics) {
+			balancer.Run(ctx, workers, m)
+		})
+	}
+	return all, nil
+}
+
+func toIPNets(prefixes []netip.Prefix) (all []*net.IPNet) {
+	for _, p := range prefixes {
+		all = append(all, &net.IPNet{IP: p.Masked().Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())})
+	}
+	return all
+}
+
+// fencedClients makes clients of service accounts of kube-system, whose requests all carry one fence.
+type fencedClients struct {
+	as    func(user string) *rest.Config
+	fence role.Fence
+}
+
+var _ cloudprovider.ControllerClientBuilder = fencedClients{}
+
+// ConfigOrDie implements cloudprovider.ControllerClientBuilder.
+func (f fencedClients) ConfigOrDie(account string) *rest.Config {
+	cfg := f.as("system:serviceaccount:kube-system:" + account)
+	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return fencedTransport{next, f.fence} })
+	return cfg
+}
+
+// Config implements cloudprovider.ControllerClientBuilder.
+func (f fencedClients) Config(account string) (*rest.Config, error) {
+	return f.ConfigOrDie(account), nil
+}
+
+// ClientOrDie implements cloudprovider.ControllerClientBuilder. The daemon's own configuration is valid.
+func (f fencedClients) ClientOrDie(account string) kubernetes.Interface {
+	return kubernetes.NewForConfigOrDie(f.ConfigOrDie(account))
+}
+
+// Client implements cloudprovider.ControllerClientBuilder.
+func (f fencedClients) Client(account string) (kubernetes.Interface, error) {
+	return f.ClientOrDie(account), nil
+}
+
+type fencedTransport struct {
+	next  http.RoundTripper
+	fence role.Fence
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t fencedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	return t.next.RoundTrip(r.WithContext(role.WithFence(r.Context(), t.fence)))
+}
