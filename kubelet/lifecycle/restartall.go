@@ -15,19 +15,19 @@ func findExitRule(spec *corev1.Container, c *Container) *corev1.ContainerRestart
 	return nil
 }
 
-// findRestartCause returns a container whose exit restarts the whole pod, or
-// nil.
-func (v *planner) findRestartCause() *Container {
+// findRestartCause returns the first container whose exit restarts the whole pod, or
+// nil. Those that are stopped for it may have such a rule, too.
+func (v *planner) findRestartCause() (first *Container) {
 	for _, s := range v.containers {
 		c := v.latest[s.Name]
-		if !v.isInNewestSandbox(c) || c.State != Exited {
+		if !v.isInNewestSandbox(c) || c.State != Exited || first != nil && !c.FinishedAt.Before(first.FinishedAt) {
 			continue
 		}
 		if r := findExitRule(s, c); r != nil && r.Action == corev1.ContainerRestartRuleActionRestartAllContainers {
-			return c
+			first = c
 		}
 	}
-	return nil
+	return first
 }
 
 // awaitsRestartAll reports whether c has exited since an exit that restarts the whole pod, so

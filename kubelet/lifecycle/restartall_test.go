@@ -52,3 +52,24 @@ func TestASidecarThatIsStoppedAfterThePodsEndRestartsNothing(t *testing.T) {
 		t.Errorf("phase %s, want Succeeded", got)
 	}
 }
+
+func TestOfTwoSidecarsTheOneThatExitedFirstRestartsAll(t *testing.T) {
+	now := time.Date(2026, 11, 1, 12, 0, 0, 0, time.UTC)
+	pod := &corev1.Pod{Spec: corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "app"}}}}
+	for _, name := range []string{"killed", "cause"} {
+		pod.Spec.InitContainers = append(pod.Spec.InitContainers, corev1.Container{
+			Name: name, RestartPolicy: new(corev1.ContainerRestartPolicyAlways), RestartPolicyRules: []corev1.ContainerRestartRule{{
+				Action:    corev1.ContainerRestartRuleActionRestartAllContainers,
+				ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: corev1.ContainerRestartRuleOnExitCodesOpNotIn, Values: []int32{0}},
+			}},
+		})
+	}
+	in := lifecycle.Input{Pod: pod, Sandboxes: []lifecycle.Sandbox{{ID: "s", Ready: true}}, Containers: []lifecycle.Container{
+		{ID: "3", Name: "app", SandboxID: "s", State: lifecycle.Exited, ExitCode: 137, FinishedAt: now.Add(-time.Millisecond)},
+		{ID: "2", Name: "cause", SandboxID: "s", State: lifecycle.Exited, ExitCode: 1, FinishedAt: now.Add(-time.Second)},
+		{ID: "1", Name: "killed", SandboxID: "s", State: lifecycle.Exited, ExitCode: 137, FinishedAt: now},
+	}}
+	if got := lifecycle.New().Plan(in, now).Status.Phase; got == corev1.PodFailed {
+		t.Error("the pod has failed")
+	}
+}
