@@ -19,6 +19,7 @@ import (
 	genericregistry "k8s.io/apiserver/pkg/registry/generic/registry"
 	kubeletapis "k8s.io/kubelet/pkg/apis"
 
+	meshv1 "skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/peerid"
 	"skein.dev/skein/api/podrefs"
 	"skein.dev/skein/apiserver/authz"
@@ -37,7 +38,10 @@ func (c Config) nodeRestriction(ctx context.Context, a admission.Attributes) err
 	}
 	switch a.GetResource().GroupResource().String() {
 	case "nodes":
-		return restrictNode(node, a)
+		if err := restrictNode(node, a); err != nil {
+			return err
+		}
+		return c.restrictPodCIDRs(node, a)
 	case "pods":
 		return c.restrictPod(ctx, node, a)
 	case "persistentvolumeclaims":
@@ -115,6 +119,22 @@ func restrictNode(node string, a admission.Attributes) error {
 			return newForbidden(a, "node %q is not allowed to set the following labels: %s", node, strings.Join(bad, ", "))
 		}
 		return newForbidden(a, "is not allowed to modify labels: %s", strings.Join(bad, ", "))
+	}
+	return nil
+}
+
+// restrictPodCIDRs lets a machine name no ranges but those that the mesh has given it. A cloud's
+// controller leads each to the machine, and so do some network plugins.
+func (c Config) restrictPodCIDRs(node string, a admission.Attributes) error {
+	n, _ := a.GetObject().(*corev1.Node)
+	peer, _ := c.Reader.Get(meshv1.SchemeGroupVersion.Group+"/peers", "", node).(*meshv1.Peer)
+	if old, update := a.GetOldObject().(*corev1.Node); n == nil || peer == nil || update && old.Spec.PodCIDR != "" { // then they cannot change
+		return nil
+	}
+	for _, cidr := range append([]string{n.Spec.PodCIDR}, n.Spec.PodCIDRs...) {
+		if cidr != "" && !slices.Contains(peer.Spec.PodCIDRs, cidr) {
+			return newForbidden(a, "node %q is not allowed to have the pod CIDR %s", node, cidr)
+		}
 	}
 	return nil
 }
