@@ -38,7 +38,7 @@ func (n *node) makeProxyBackend(own []netip.Addr) (_ proxy.Backend, err error) {
 	table := nft.Config{Own: own, Ports: n.reservedAddresses().Ports, Pods: n.ClusterCIDRs}
 	switch n.datapath.Proxy {
 	case network.ProxyIPVS:
-		return ipvs.New(ipvs.Config{Config: table})
+		return ipvs.New(ipvs.Config{Config: table, ClusterOnly: n.ProxyMode != network.ProxyIPVS})
 	case network.ProxyUserspace:
 		n.forwarder, err = userspace.New(userspace.Config{
 			Own: own, Ports: table.Ports, Pods: table.Pods, Services: n.ServiceCIDRs,

@@ -3,10 +3,15 @@ package network
 import (
 	"errors"
 	"fmt"
+	"os"
+	"slices"
+	"strings"
 
+	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/network/ipvs"
 	"skein.dev/skein/network/ns"
 )
 
@@ -15,7 +20,7 @@ type ProxyMode string
 
 // The modes; but for the first they are named after their packages.
 const (
-	ProxyAuto      ProxyMode = "auto" // nftables where the kernel has it, else userspace
+	ProxyAuto      ProxyMode = "auto" // the first that the kernel has of ipvs, nftables and userspace
 	ProxyNftables  ProxyMode = "nftables"
 	ProxyIPVS      ProxyMode = "ipvs"
 	ProxyUserspace ProxyMode = "userspace"
@@ -45,15 +50,37 @@ func ChooseDatapath(m ProxyMode) (Datapath, error) {
 		return Datapath{Proxy: m}, nil
 	}
 	var table, nat error
-	if err := ns.Fresh(func() error { table, nat = tryTable(), tryNATTable(); return nil }); err != nil {
+	var hasIPVS bool
+	err := ns.Fresh(func() error {
+		table, nat = tryTable(), tryNATTable()
+		hasIPVS = m != ProxyUserspace && nat == nil && ipvs.TryDualStack() == nil
+		return nil
+	})
+	if err != nil {
 		return Datapath{}, err
 	}
-	return decideDatapath(m, table, nat)
+	return decideDatapath(m, table, nat, hasIPVS && !filtersInput())
+}
+
+// filtersInput reports whether the machine may have a firewall for what comes in. With IPVS that sees
+// the connections to Services, too, and would shut pods out of them.
+func filtersInput() bool {
+	legacy, _ := os.ReadFile("/proc/thread-self/net/ip_tables_names") // it is missing without the module
+	c, err := nftables.New()
+	if err != nil || slices.Contains(strings.Fields(string(legacy)), "filter") {
+		return true
+	}
+	chains, err := c.ListChains()
+	return err != nil || slices.ContainsFunc(chains, func(c *nftables.Chain) bool {
+		return c.Type == nftables.ChainTypeFilter && c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookInput &&
+			slices.Contains([]nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}, c.Table.Family) &&
+			!strings.HasPrefix(c.Table.Name, "skein")
+	})
 }
 
 // decideDatapath decides for auto or userspace by the errors of making a plain table of nftables and
 // one that translates addresses. Only a kernel that has no nftables at all runs without filters.
-func decideDatapath(m ProxyMode, table, nat error) (Datapath, error) {
+func decideDatapath(m ProxyMode, table, nat error, hasIPVS bool) (Datapath, error) {
 	switch {
 	// The first two say that there is no nfnetlink, the third that there is no nf_tables behind it.
 	case errors.Is(table, unix.EPROTONOSUPPORT), errors.Is(table, unix.EAFNOSUPPORT), errors.Is(table, unix.EOPNOTSUPP):
@@ -64,6 +91,8 @@ func decideDatapath(m ProxyMode, table, nat error) (Datapath, error) {
 		return Datapath{Proxy: m}, nil
 	case nat != nil:
 		return Datapath{}, &ErrKernel{What: "address translation in nftables, which Services and pods need", Module: "nft_chain_nat", Err: nat}
+	case hasIPVS:
+		return Datapath{Proxy: ProxyIPVS}, nil
 	}
 	return Datapath{Proxy: ProxyNftables}, nil
 }

@@ -14,7 +14,8 @@ func TestOnlyAKernelWithoutNftablesRunsWithoutFilters(t *testing.T) {
 		table, nat error
 		want       Datapath // zero: an error
 	}{
-		{"all is there", ProxyAuto, nil, nil, Datapath{Proxy: ProxyNftables}},
+		{"all is there", ProxyAuto, nil, nil, Datapath{Proxy: ProxyIPVS}},
+		{"no IPVS", ProxyAuto, nil, nil, Datapath{Proxy: ProxyNftables}},
 		{"no nfnetlink", ProxyAuto, unix.EPROTONOSUPPORT, unix.EPROTONOSUPPORT, without},
 		{"no nf_tables", ProxyAuto, unix.EOPNOTSUPP, unix.EOPNOTSUPP, without},
 		{"not allowed", ProxyAuto, unix.EPERM, unix.EPERM, Datapath{}},
@@ -22,7 +23,7 @@ func TestOnlyAKernelWithoutNftablesRunsWithoutFilters(t *testing.T) {
 		{"no chains for NAT", ProxyAuto, nil, unix.ENOENT, Datapath{}},
 		{"userspace filters without them", ProxyUserspace, nil, unix.EOPNOTSUPP, Datapath{Proxy: ProxyUserspace}},
 	} {
-		if got, err := decideDatapath(row.mode, row.table, row.nat); got != row.want || (err != nil) != (row.want == Datapath{}) {
+		if got, err := decideDatapath(row.mode, row.table, row.nat, row.name != "no IPVS"); got != row.want || (err != nil) != (row.want == Datapath{}) {
 			t.Errorf("%s: got %+v, %v; want %+v", row.name, got, err, row.want)
 		}
 	}

@@ -34,6 +34,9 @@ type Config struct {
 	// CheckEvery is how often Watch deletes servers that have drained, and looks whether another
 	// program has removed something: IPVS has no events. Default: 10 s.
 	CheckEvery time.Duration
+	// ClusterOnly leaves the fronts for clients outside of the cluster to nftables. The kernel bounds
+	// the connections that it tracks for those, and not the ones of IPVS.
+	ClusterOnly bool
 }
 
 // Balancer is Skein's services in IPVS and the nftables that lead to them. Its methods are safe
@@ -75,7 +78,7 @@ func (c Config) canHave(f lb.Front) bool {
 // machine it would serve everybody once the nftables are flushed.
 func (c Config) canBalance(s lb.Service) bool {
 	return c.canHave(s.Front) && len(s.Backends) > 0 && len(s.Inside) == 0 && len(s.Sources) == 0 &&
-		!s.Local && !s.SendsDatagramsTo(c.Ports)
+		!s.Local && !s.SendsDatagramsTo(c.Ports) && (!c.ClusterOnly || !s.Masquerade)
 }
 
 // Fronts returns the fronts that are in the kernel.

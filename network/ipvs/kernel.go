@@ -51,7 +51,12 @@ func openKernel(netns string) (kernel, error) {
 
 // Try makes a virtual service in the network namespace of the calling thread, which must be a
 // fresh one. That loads the modules, if the kernel has them.
-func Try() error {
+func Try() error { return tryAt("192.0.2.1") }
+
+// TryDualStack does what [Try] does for both families. A kernel may have IPVS without IPv6.
+func TryDualStack() error { return tryAt("192.0.2.1", "2001:db8::1") }
+
+func tryAt(addresses ...string) error {
 	// First without the library, which would log to the terminal, and never ask again.
 	if _, err := netlink.GenlFamilyGet("IPVS"); err != nil {
 		return fmt.Errorf("find its netlink family: %w", err)
@@ -61,7 +66,13 @@ func Try() error {
 		return err
 	}
 	defer k.Close()
-	return k.perform(Op{Verb: AddService, Front: lb.Front{Addr: netip.AddrFrom4([4]byte{192, 0, 2, 1}), Protocol: lb.TCP, Port: 1}})
+	for _, a := range addresses {
+		if err := k.perform(Op{Verb: AddService, Front: lb.Front{Addr: netip.MustParseAddr(a), Protocol: lb.TCP, Port: 1}}); err != nil {
+			return err
+		}
+	}
+	_, err = os.Stat("/proc/sys/net/ipv4/vs/conntrack") // CONFIG_IP_VS_NFCT
+	return err
 }
 
 // mayHaveServices reports whether IPVS has any service with our scheduler. It asks without the

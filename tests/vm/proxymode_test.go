@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/client-go/util/cert"
+
 	"skein.dev/skein/tests/vm"
 )
 
@@ -66,13 +68,54 @@ func TestVMPeerInEachProxyMode(t *testing.T) {
 		{Name: "a policy does not go unnoticed", Script: "skein apply --validate=false -f /closed.yaml; " +
 			"try 'skein get events | grep \"NetworkPolicyNotEnforced *pod/web\"'; try 'skein get pod late | grep CreateContainerError'; " +
 			"if grep -E 'level=(WARN|ERROR).*component=(network|policies)' /var/lib/skein/skein.log; then false; fi"},
-		{Name: "ipvs", Script: load + restart("ipvs") + "try 'skein get pod late | grep 1/1'; cat /proc/net/ip_vs; grep -q 'TCP  0A600050:0050' /proc/net/ip_vs; " +
+		{Name: "ipvs", Script: load + restart("auto") + "try 'skein get pod late | grep 1/1'; cat /proc/net/ip_vs; grep -q 'TCP  0A600050:0050' /proc/net/ip_vs; " +
 			"if ask; then false; fi; skein delete networkpolicy closed; " + serves("ipvs") + noUserspace + "nft list table ip skein-services >/dev/null; " +
 			"if skein status | grep 'in user space'; then false; fi"},
-		{Name: "nftables", Script: restart("auto") + serves("nftables") + noIPVS},
+		{Name: "nftables, beside a firewall", Script: "nft 'table inet wall { chain in { type filter hook input priority 0; }; }'; " + restart("auto") + "nft delete table inet wall; " + serves("nftables") + noIPVS},
 		{Name: "userspace beside nftables", Script: restart("userspace") + serves("userspace") + "if nft list tables | grep skein-services; then false; fi"},
 		{Name: "reset", Script: restart("ipvs") + serves("ipvs") + "cp /var/lib/skein/skein.log /tmp; skein reset --yes; " + noIPVS + noUserspace + "[ -z \"$(nft list tables)\" ]"},
 		{Name: "what was said", Always: true, Script: "grep -hv level=INFO /tmp/skein.log /var/lib/skein/skein.log | tail -n 40 | cut -c1-600; skein get pods,events | tail -n 40 || true"},
+	}
+	boot(t, g)
+}
+
+// Two peers that were given no mode take IPVS. Clients outside reach examples/shop, a load balancer and the
+// API at addresses that move; its policy holds.
+func TestVMTheWayInWithIPVS(t *testing.T) {
+	g := newGuest(t)
+	g.Memory, g.Within, g.OwnTime, g.Modules = 3072, 40*time.Minute, true, append(g.Modules, ipvsModules()...)
+	chain, key, err := cert.GenerateSelfSignedCertKey("shop.example", nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.Fill = func(r *vm.Tree) {
+		r.File("bin/skein", program(t))
+		r.Program("curl", "/")
+		r.Bytes("crt", 0o600, chain)
+		r.Bytes("key", 0o600, key)
+		for _, image := range []string{"hello", "busybox"} {
+			r.File("images/"+image+".tar", need(t, "build/images/"+image+".tar"))
+		}
+		for _, name := range []string{"1-address", "2-services", "3-ingress", "4-policy"} {
+			r.File("shop/"+name+".yaml", need(t, "examples/shop/"+name+".yaml"))
+		}
+	}
+	// Six times, so that each endpoint is drawn.
+	const ask = mesh + retry + "once() { want=$1; shift; nsenter -n/var/lib/skein-lab/ns/fabric curl -sSkm 10 \"$@\" | grep $want; }; " +
+		"ask() { retry once \"$@\"; for i in 1 2 3 4 5 6; do once \"$@\"; done; }; "
+	const shop = "--resolve shop.example:443:198.18.0.210 https://shop.example"
+	g.Steps = []vm.Step{
+		{Name: "up", Script: "ip link set lo up; skein lab up --peers 2 --set monitoring=false,logging=false --images /images; " +
+			"for p in p1 p2; do skein lab exec $p -- curl -s http://127.0.0.1:10249/proxyMode | grep -x ipvs; done"},
+		{Name: "the shop", Script: mesh + retry + "retry skein apply --validate=false -f /shop; skein -n shop create secret tls shop --cert /crt --key /key; " +
+			"skein setting change vip 198.18.0.220; skein -n shop expose deployment catalog --name own --type LoadBalancer --port 8081 --target-port 8080; " +
+			"skein -n shop wait --for=condition=Ready pods --all --timeout=5m"},
+		{Name: "its Ingress", Script: ask + "ask catalog- " + shop + "/; ask reservation- " + shop + "/reservation/7"},
+		{Name: "a load balancer", Script: ask + "ask catalog- http://198.18.0.12:8081; " +
+			"skein lab exec p2 -- cat /proc/net/ip_vs >fronts; grep 0A600001:01BB fronts; if grep 'TCP  C612' fronts; then false; fi"},
+		{Name: "the API", Script: ask + "ask ok https://198.18.0.220:6443/livez"},
+		{Name: "the policy", Script: mesh + "skein -n shop exec intruder -- sh -c 'timeout 3 wget -qO- http://catalog; echo status $?' | grep 'status 143'"},
+		{Name: "what was said", Always: true, Script: "grep -E 'WARN|ERROR' /var/lib/skein-lab/*/skein.log | tail -n 30 | cut -c1-400"},
 	}
 	boot(t, g)
 }

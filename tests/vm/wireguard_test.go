@@ -3,6 +3,7 @@
 package vm_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -23,11 +24,11 @@ const (
 	retry = "retry() { for i in $(seq 30); do \"$@\" && return; sleep 2; done; false; }; "
 )
 
-// newWireGuardGuest returns a guest for a lab with WireGuard and the example images.
+// newWireGuardGuest returns a guest for a lab with WireGuard and the example images. It has IPVS, as most machines do.
 func newWireGuardGuest(t *testing.T) *vm.Guest {
 	t.Helper()
 	g := newGuest(t)
-	g.Memory, g.Within, g.OwnTime, g.Modules = 3072, 30*time.Minute, true, append(g.Modules, podNetworkModules()...)
+	g.Memory, g.Within, g.OwnTime, g.Modules = 3072, 30*time.Minute, true, slices.Concat(g.Modules, podNetworkModules(), ipvsModules())
 	g.Fill = func(r *vm.Tree) {
 		r.File("bin/skein", program(t))
 		r.Program("nft", "/")
