@@ -29,6 +29,7 @@ include mk/autoscaling.mk
 include mk/gateway.mk
 include mk/flannel.mk
 include mk/dashboard.mk
+include mk/release.mk
 
 build: deps programs ## build bin/skein with its programs
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/skein ./cmd/skein
@@ -72,7 +73,7 @@ chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED
 
 # On two cores they take some five hours; docs/conformance.md has the last run of each.
 PARTS ?= test-vm clients ecosystem gateway flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
-	conformance-dra chaos browser browser-large nightly-tests
+	conformance-dra chaos browser browser-large test-packages nightly-tests
 
 nightly: ## what is too long for CI: run it before a release; a part that fails stops no other [PARTS=...]
 	$(MAKE) -k $(PARTS)

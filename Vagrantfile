@@ -1,8 +1,7 @@
 # -*- mode: ruby -*-
 # Three Debian machines that make one mesh: `make build images && vagrant up`,
 # with VirtualBox or libvirt. Then: vagrant ssh skein1 -c "sudo skein get nodes".
-# After `vagrant halt`: `vagrant up`, then on each machine `sudo skein start
-# --detach`; the first may wait for the second.
+# The peers start with their machines.
 
 # A joiner needs the first peer and its token: one machine after the other,
 # also where the provider would start them at once.
@@ -17,8 +16,8 @@ end
 
 # The program and the scripts are copied, not shared: a synced folder goes one
 # way only with some providers and needs guest additions with others.
-FILES = ["bin/skein", "provision/peer.sh", *Dir.glob("build/images/*.tar", base: __dir__)].to_h do |path|
-  [path, "/tmp/provision/" + path.sub(%r{\A(bin|provision|build)/}, "")]
+FILES = ["bin/skein", "provision/peer.sh", "provision/package/skein.service", *Dir.glob("build/images/*.tar", base: __dir__)].to_h do |path|
+  [path, "/tmp/provision/" + path.sub(%r{\A(bin|provision/package|provision|build)/}, "")]
 end.freeze
 
 ENVIRONMENT = "SKEIN_BINARY=/tmp/provision/skein SKEIN_IMAGES=/tmp/provision/images".freeze

@@ -38,10 +38,11 @@ var allowed = map[string][]string{
 	"monitor":     {"api"},
 	"dashboard":   {"api"},
 	"cloud":       {"api"},
+	"manifests":   {"api"},
 	"daemon": {
 		"api", "identity", "link", "network", "guard", "raftstore", "gossip", "apiserver", "logs",
 		"sched", "controllers", "engine", "kubelet", "proxy", "policy", "ingress", "dnsaddon", "localdisk", "upgrade", "backup",
-		"monitor", "dashboard", "cloud",
+		"monitor", "dashboard", "cloud", "manifests",
 	},
 	"lab":      {"api"},
 	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "backup", "daemon", "upgrade", "dashboard", "cloud"}, // daemon: only its Config, which the flags fill; cloud: the lab is served as one

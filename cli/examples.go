@@ -14,6 +14,9 @@ func listExamples() map[string]string {
   SKEIN_TOKEN_FILE=/run/skein.token skein join node1 --detach`,
 		"start": `  skein start --detach                        # after a reboot
   skein start --peer 192.168.1.10 --detach    # all machines have other addresses, and no broadcasts get through`,
+		"check": `  skein check                                 # before skein up or join
+  skein check --overlay wireguard --port 7443
+  skein check --cis -o json`,
 		"stop": `  skein stop && skein start --detach          # containers go on meanwhile`,
 		"promote": `  skein promote --token-file token
   ssh node1 skein token create | skein promote --token-file -`,

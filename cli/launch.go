@@ -65,10 +65,7 @@ func listSettings(flags *pflag.FlagSet) []string {
 // Ready. Detached it then returns; otherwise it stays until the guard ends or
 // the user interrupts, and then stops the peer.
 func (l *launch) run(ctx context.Context) error {
-	silenceGRPC()
-	for _, line := range daemon.Advise(ctx, l.peer) {
-		l.printStep("warning: %s", line)
-	}
+	l.printAdvice(ctx)
 	begin := time.Now()
 	ended, err := l.startGuard(ctx)
 	if err == nil {
@@ -82,6 +79,9 @@ func (l *launch) run(ctx context.Context) error {
 		return errors.Join(err, removePeer(context.WithoutCancel(ctx), l.peer, false))
 	}
 	runsOn := errors.Is(err, errNotReady)
+	if l.detach && (err == nil || runsOn) {
+		l.startService(ctx)
+	}
 	switch {
 	case err == nil:
 		l.sayReady(time.Since(begin))
@@ -105,6 +105,13 @@ func (l *launch) run(ctx context.Context) error {
 	}
 }
 
+func (l *launch) printAdvice(ctx context.Context) {
+	silenceGRPC()
+	for _, line := range daemon.Advise(ctx, l.peer) {
+		l.printStep("warning: %s", line)
+	}
+}
+
 func (l *launch) sayReady(after time.Duration) {
 	at := ""
 	if now, err := daemon.FindPeer(l.peer.DataDir); err == nil && len(now.Addresses) > 0 && !now.IsBehindNAT() { // it may have moved
@@ -122,6 +129,11 @@ func (l *launch) startGuard(ctx context.Context) (<-chan error, error) {
 	exe, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("find my own program: %w", err)
+	}
+	if l.isMachinesOwn() {
+		if err := loadEnvironment(); err != nil {
+			return nil, err
+		}
 	}
 	made, err := daemon.Prepare(ctx, l.peer, exe)
 	if err != nil {
@@ -166,20 +178,12 @@ func lastWords(path string) string {
 // stopPeer stops guard and daemon, and with all set containerd and the
 // containers too. A peer that does not run is stopped.
 func stopPeer(ctx context.Context, cfg daemon.Config, all bool) error {
+	if !all {
+		return guard.Stop(ctx, cfg.StateDir, guard.StopDaemon)
+	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	act := guard.StopDaemon
-	if all {
-		act = guard.StopAll
-	}
-	_, err := guard.Ask(ctx, cfg.StateDir, act)
-	switch {
-	case err == nil:
-		err = guard.Wait(ctx, cfg.StateDir)
-	case errors.Is(err, guard.ErrNotRunning):
-		err = nil
-	}
-	if err != nil || !all {
+	if err := guard.Stop(ctx, cfg.StateDir, guard.StopAll); err != nil {
 		return err
 	}
 	return daemon.EndContainers(ctx, cfg)

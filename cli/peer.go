@@ -218,25 +218,16 @@ func newStart(c Config) *cobra.Command {
 			if err := p.readFile(cmd.Flags()); err != nil {
 				return err
 			}
-			if err := p.config.Resume(cmd.Flags()); err != nil {
-				return explainNoPeer(p.config.DataDir, err)
-			}
-			if err := p.config.CheckFiles(cmd.Context()); err != nil {
-				return err
-			}
-			if err := c.checkForwarding(&p, given); err != nil {
+			if err := c.resumeSettings(cmd, &p, given); err != nil {
 				return err
 			}
 			if runs, err := c.checkRunning(cmd.Context(), &p, given); runs || err != nil {
 				return err
 			}
-			if err := daemon.Check(cmd.Context(), p.config); err != nil {
+			l, err := c.prepareStart(cmd.Context(), &p)
+			if err != nil {
 				return err
 			}
-			if err := p.config.Save(); err != nil {
-				return err
-			}
-			l := &launch{Config: c, peer: p.config, detach: p.detach}
 			return l.run(cmd.Context())
 		},
 	}
@@ -247,6 +238,25 @@ func newStart(c Config) *cobra.Command {
 	cmd.Annotations = map[string]string{ownHelp: ""}
 	cmd.SetHelpFunc(func(cmd *cobra.Command, _ []string) { writeHelp(cmd, p.showPresent(cmd.Flags())) })
 	return cmd
+}
+
+// resumeSettings adds the settings that the peer has kept to those of cmd, and checks their files.
+func (c Config) resumeSettings(cmd *cobra.Command, p *peerFlags, given []string) error {
+	if err := p.config.Resume(cmd.Flags()); err != nil {
+		return explainNoPeer(p.config.DataDir, err)
+	}
+	if err := p.config.CheckFiles(cmd.Context()); err != nil {
+		return err
+	}
+	return c.checkForwarding(p, given)
+}
+
+// prepareStart checks the machine, and keeps the settings for later starts.
+func (c Config) prepareStart(ctx context.Context, p *peerFlags) (*launch, error) {
+	if err := daemon.Check(ctx, p.config); err != nil {
+		return nil, err
+	}
+	return &launch{Config: c, peer: p.config, detach: p.detach}, p.config.Save()
 }
 
 func newDaemon(c Config) *cobra.Command {

@@ -53,6 +53,10 @@ func TestCommands(t *testing.T) {
 				for name, value := range startPeer(t) {
 					e.Setenv(name, value)
 				}
+			case "script-check":
+				reference, err := filepath.Abs("../docs/reference.md")
+				e.Setenv("REFERENCE", reference)
+				return err
 			case "script-logs":
 				e.Setenv("SEARCH", serveLogSearch(t))
 			case "script-config":

@@ -239,8 +239,13 @@ func newSnapshotRestore(c Config) *cobra.Command {
 			"Pods that ran on the old machines start anew; the data in their volumes are not in a backup.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			named := cmd.Flags().Changed("cloud-provider")
 			if err := p.completeConfig(cmd.Context(), cmd.Flags()); err != nil {
 				return err
+			}
+			if p.config.Cloud.Name != "" && !named {
+				return hint.Add(fmt.Errorf("%s: with its cloud-provider the restored cluster takes over the routes and load balancers of the one in the backup", p.file),
+					"if that one is gone, name --cloud-provider on the command line, too; for a trial take it out of the file")
 			}
 			return c.restoreCluster(cmd.Context(), &p, args[0], &key)
 		},

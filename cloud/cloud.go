@@ -7,6 +7,7 @@ package cloud
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -29,6 +30,7 @@ import (
 
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/cloud/rpc"
 )
 
 // The periods are the defaults of upstream's flags.
@@ -43,6 +45,8 @@ const (
 	workers = 4
 	// retryPause is between two attempts to reach the provider.
 	retryPause = 5 * time.Second
+	// quorumDeadline is upstream's leader-elect-renew-deadline: so long the controllers go on without the mesh.
+	quorumDeadline = 10 * time.Second
 )
 
 // Config configures the controllers.
@@ -50,12 +54,14 @@ type Config struct {
 	Provider Provider
 	// Cluster is the name by which the provider tells this cluster's routes and load balancers.
 	Cluster string
-	// PodCIDRs are the ranges within which routes are this cluster's to delete. Required.
+	// PodCIDRs are the ranges in which the cloud is to have a route to each node; none: it gets no routes.
 	PodCIDRs []netip.Prefix
 	// As returns the way to the API for a user. Required.
 	As func(user string) *rest.Config
 	// LeaveServices leaves Services of type LoadBalancer to another controller.
 	LeaveServices bool
+	// HasQuorum reports whether this peer is in touch with the mesh. Required.
+	HasQuorum func() bool
 	// Report is told why the controllers do not run, and nil once that is over. Required.
 	Report func(error)
 	// Log is required.
@@ -91,19 +97,22 @@ func (c *Controllers) Run(ctx context.Context, fence role.Fence) error {
 	}
 }
 
-// runProvider returns nil only when ctx has ended. Its informers are its own, not those of the
+// runProvider returns why it has ended. Its informers are its own, not those of the
 // replica: upstream's controllers never take their handlers back.
 func (c *Controllers) runProvider(ctx context.Context, fence role.Fence) error {
+	if !c.cfg.HasQuorum() {
+		return errNoQuorum
+	}
 	provider, err := c.cfg.Provider.open(ctx)
 	if err != nil {
 		return err
 	}
 	defer closeProvider(provider)
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancelCause(ctx)
 	clients := fencedClients{c.cfg.As, fence}
 	factory := informers.NewSharedInformerFactory(clients.ClientOrDie("service-controller"), 0)
 	defer factory.Shutdown()
-	defer cancel()
+	defer cancel(nil)
 	provider.Initialize(clients, ctx.Done())
 	if user, ok := provider.(cloudprovider.InformerUser); ok {
 		user.SetInformers(factory)
@@ -120,9 +129,38 @@ func (c *Controllers) runProvider(ctx context.Context, fence role.Fence) error {
 	for _, run := range loops {
 		all.Go(func() { run(ctx, metrics) })
 	}
-	<-ctx.Done()
+	all.Go(func() { cancel(c.watchQuorum(ctx)) })
+	if program, ok := provider.(*rpc.Client); ok {
+		all.Go(func() { cancel(watchProgram(ctx, program)) })
+	}
 	all.Wait()
-	return nil
+	return context.Cause(ctx)
+}
+
+var errNoQuorum = errors.New("no quorum")
+
+// watchQuorum returns when ctx ends or the peer is cut off. That one does not learn that its role has moved,
+// and no fence keeps it from the cloud: it would delete the routes of nodes that it has not heard of.
+func (c *Controllers) watchQuorum(ctx context.Context) error {
+	for seen := time.Now(); time.Since(seen) < quorumDeadline; {
+		if err := sleep.For(ctx, time.Second); err != nil {
+			return err
+		}
+		if c.cfg.HasQuorum() {
+			seen = time.Now()
+		}
+	}
+	return errNoQuorum
+}
+
+// watchProgram returns when ctx ends or the provider's program does not answer.
+func watchProgram(ctx context.Context, program *rpc.Client) (err error) {
+	for err == nil {
+		if err = sleep.For(ctx, retryPause); err == nil {
+			err = program.Ping(ctx)
+		}
+	}
+	return err
 }
 
 // loop runs one controller until its context ends.
@@ -144,7 +182,7 @@ func (c *Controllers) makeLoops(p cloudprovider.Interface, clients fencedClients
 		}
 		all = append(all, initializer.RunWithContext, lifecycle.Run)
 	}
-	if routes, ok := p.Routes(); ok {
+	if routes, ok := p.Routes(); ok && len(c.cfg.PodCIDRs) > 0 {
 		router, err := route.New(routes, clients.ClientOrDie("route-controller"), nodes, c.cfg.Cluster, toIPNets(c.cfg.PodCIDRs))
 		if err != nil {
 			return nil, err

@@ -1,6 +1,7 @@
 package cloud_test
 
 import (
+	"context"
 	"io"
 	"log/slog"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -41,7 +43,7 @@ func (c fenceCheck) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // run runs the controllers until the test ends, and returns what they report.
-func run(t *testing.T, s *servertest.Server, p cloud.Provider) <-chan error {
+func run(t *testing.T, s *servertest.Server, p cloud.Provider, hasQuorum func() bool) <-chan error {
 	t.Helper()
 	reports := make(chan error, 10)
 	c, err := cloud.New(cloud.Config{
@@ -51,7 +53,7 @@ func run(t *testing.T, s *servertest.Server, p cloud.Provider) <-chan error {
 			cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return fenceCheck{t, next} })
 			return cfg
 		},
-		Report: func(err error) { reports <- err }, Log: slog.New(slog.DiscardHandler),
+		HasQuorum: hasQuorum, Report: func(err error) { reports <- err }, Log: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -95,7 +97,8 @@ func waitForControllers(t *testing.T, s *servertest.Server) {
 
 func TestTheControllersWaitForTheirProviderAndWriteUnderTheFence(t *testing.T) {
 	s, socket := servertest.Start(t), filepath.Join(t.TempDir(), "s")
-	reports := run(t, s, cloud.Provider{Name: "unix://" + socket})
+	t.Parallel()
+	reports := run(t, s, cloud.Provider{Name: "unix://" + socket}, func() bool { return true })
 	if err := <-reports; err == nil || !strings.Contains(err.Error(), socket) {
 		t.Fatalf("without a provider: got %v", err)
 	}
@@ -103,14 +106,19 @@ func TestTheControllersWaitForTheirProviderAndWriteUnderTheFence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { _ = rpc.Serve(t.Context(), l, newProvider("fake://n1")) }()
+	serving, end := context.WithCancel(t.Context())
+	defer end()
+	go func() { _ = rpc.Serve(serving, l, newProvider("fake://n1")) }()
 	waitForControllers(t, s)
 	if err := <-reports; err != nil {
 		t.Errorf("with a provider: got %v", err)
 	}
+	if end(); <-reports == nil {
+		t.Error("the provider's end is not reported")
+	}
 }
 
-func TestAProviderThatIsCompiledInGetsItsFile(t *testing.T) {
+func TestAProviderThatIsCompiledInGetsItsFileAndStopsWithoutQuorum(t *testing.T) {
 	p := cloud.Provider{Name: "compiled", ConfigFile: filepath.Join(t.TempDir(), "cloud.conf")}
 	if !cloudprovider.IsCloudProvider(p.Name) {
 		cloudprovider.RegisterCloudProvider(p.Name, func(config io.Reader) (cloudprovider.Interface, error) {
@@ -123,9 +131,15 @@ func TestAProviderThatIsCompiledInGetsItsFile(t *testing.T) {
 	}
 	servertest.WriteFile(t, p.ConfigFile, "fake://n1")
 	s := servertest.Start(t)
-	reports := run(t, s, p)
+	t.Parallel()
+	var cutOff atomic.Bool
+	reports := run(t, s, p, func() bool { return !cutOff.Load() })
 	if err := <-reports; err != nil {
 		t.Fatal(err)
 	}
 	waitForControllers(t, s)
+	cutOff.Store(true)
+	if err := <-reports; err == nil || err.Error() != "no quorum" {
+		t.Errorf("cut off: got %v", err)
+	}
 }

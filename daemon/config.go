@@ -57,6 +57,7 @@ type Config struct {
 	Controllers     []string // which controllers run while this peer has their role, as kube-controller-manager reads it
 	ControllerFlags []string // of kube-controller-manager, as "flag=value"
 	ProvidersDir    string   // where the providers of node groups are; below DataDir if empty
+	ManifestsDir    string   // whose files are applied to the cluster; none if empty
 	EvictionHard    []string // as upstream's flag has them: "signal<amount"; upstream's own if empty
 	ImageHigh       int      // percentage of the images' disk from which on unused ones go
 	PodMaxPIDs      int64    // processes of one pod; 0: a share of what the machine can have, -1: any number
@@ -86,6 +87,7 @@ func DefaultConfig() Config {
 		DataDir:       "/var/lib/skein",
 		StateDir:      "/run/skein",
 		Kubeconfig:    "/etc/skein/kubeconfig.yaml",
+		ManifestsDir:  "/etc/skein/manifests",
 		Port:          6443,
 		NodePort:      10250,
 		GuardPort:     6444,
@@ -135,6 +137,7 @@ func (c *Config) addMachineFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.Controllers, "controllers", c.Controllers, `controllers to run: "*" all that are on by default, "name" this one, "-name" not this one`)
 	fs.StringSliceVar(&c.ControllerFlags, "controller-options", c.ControllerFlags, `flags of kube-controller-manager, such as "terminated-pod-gc-threshold=100" (give it to every peer)`)
 	fs.StringVar(&c.ProvidersDir, "providers-dir", c.ProvidersDir, "directory of what makes and deletes the machines of node groups (default: providers in the data directory)")
+	fs.StringVar(&c.ManifestsDir, "manifests-dir", c.ManifestsDir, "directory whose YAML and JSON files a full peer applies to the cluster, and keeps applied")
 	fs.StringVar(&c.Cloud.Name, "cloud-provider", c.Cloud.Name, "external for a cloud-controller-manager of your own, unix:///PATH for a provider's program, or the name of one that is compiled in (give it to every machine)")
 	fs.StringVar(&c.Cloud.ConfigFile, "cloud-config", c.Cloud.ConfigFile, "configuration file of a provider that is compiled in")
 	fs.StringVar(&c.CgroupParent, "cgroup-parent", c.CgroupParent, "cgroup below which this peer makes its own")
@@ -165,7 +168,7 @@ func (c *Config) addPodFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.RuntimeEndpoint, "runtime-endpoint", c.RuntimeEndpoint, "CRI socket of an engine of your own (default: the embedded containerd)")
 	fs.StringVar(&c.DropInDir, "runtime-config-dir", c.DropInDir, "directory of containerd's drop-in files with handlers for RuntimeClasses, such as gVisor, Kata or nvidia (default: containerd.d in the data directory)")
 	fs.StringVar(&c.CNIConfDir, "cni-conf-dir", c.CNIConfDir, "directory of network configurations; another network's there connects the pods in place of Skein's (default: cni/net.d in the data directory, /etc/cni/net.d with --runtime-endpoint)")
-	fs.StringVar((*string)(&c.ProxyMode), "proxy-mode", string(c.ProxyMode), "what leads connections to Services to their pods: nftables, ipvs, or userspace (the daemon itself, without NetworkPolicies); auto is nftables where the kernel has it, else userspace")
+	fs.StringVar((*string)(&c.ProxyMode), "proxy-mode", string(c.ProxyMode), "what leads connections to Services to their pods: nftables, ipvs, or userspace (the daemon itself, without NetworkPolicies); auto is the first that the kernel has of ipvs, nftables and userspace")
 	fs.StringVar(&c.KubeletConfig, "kubelet-config", c.KubeletConfig, "KubeletConfiguration file; flags outrank it, and what is not honoured is named at the start")
 	fs.StringVar(&c.KubeletConfigDir, "kubelet-config-dir", c.KubeletConfigDir, "directory of drop-ins (*.conf) that are merged into it in the order of their names")
 	fs.StringVar(&c.CredentialConfig, "image-credential-provider-config", c.CredentialConfig, "CredentialProviderConfig file, or a directory of them: programs that are asked for logins to registries")
@@ -228,7 +231,7 @@ func (c *Config) Complete() error {
 	if errs := validation.IsDNS1123Subdomain(c.Name); len(errs) > 0 {
 		return fmt.Errorf("name %q: %s", c.Name, errs[0])
 	}
-	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.DropInDir, &c.ProvidersDir, &c.Cloud.ConfigFile, &c.SchedulerConfig, &c.VolumesDir, &c.AccessLog, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig, &c.KubeletConfig, &c.KubeletConfigDir, &c.CredentialConfig, &c.CredentialBinDir} {
+	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.DropInDir, &c.ProvidersDir, &c.ManifestsDir, &c.Cloud.ConfigFile, &c.SchedulerConfig, &c.VolumesDir, &c.AccessLog, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig, &c.KubeletConfig, &c.KubeletConfigDir, &c.CredentialConfig, &c.CredentialBinDir} {
 		if *dir == "" {
 			continue // filepath.Abs would make it the working directory
 		}
@@ -378,7 +381,7 @@ func setFlag(fs *pflag.FlagSet, key string, value any) error {
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "cloud-config", "cloud-provider", "controller-options", "dashboard", "history-copies", "image-credential-provider-bin-dir", "image-credential-provider-config", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "runtime-config-dir", "scheduler-config", "service-node-port-range", "vip"}
+	return []string{"access-log", "cloud-config", "cloud-provider", "controller-options", "dashboard", "history-copies", "image-credential-provider-bin-dir", "image-credential-provider-config", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "manifests-dir", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "runtime-config-dir", "scheduler-config", "service-node-port-range", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

@@ -113,9 +113,15 @@ func (c *Config) Resume(flags *pflag.FlagSet) error {
 	if err == nil {
 		err = finishClassChange(kept)
 	}
-	if err == nil {
-		kept, err = FindPeer(c.DataDir) // it may be another now
+	if err != nil {
+		return err
 	}
+	return c.Preview(flags) // it may be another now
+}
+
+// Preview does what [Config.Resume] does, but changes nothing on the disk.
+func (c *Config) Preview(flags *pflag.FlagSet) error {
+	kept, err := FindPeer(c.DataDir)
 	if err != nil {
 		return err
 	}

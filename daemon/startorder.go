@@ -43,6 +43,9 @@ func (p *peer) listParts() []Part {
 	if p.SchedulerConfig != "" {
 		parts = append(parts, Part{Name: "scheduler-config", Run: p.whenAuthorized(p.publishSchedulerFile), Restart: true})
 	}
+	if p.ManifestsDir != "" {
+		parts = append(parts, Part{Name: "manifests", Run: p.whenAuthorized(p.applyManifests), Restart: true})
+	}
 	if p.sched != nil { // last: leading is given up first
 		parts = append(parts, Part{Name: "scheduler", Run: p.whenAuthorized(p.newRoleRunner(role.Scheduler, p.sched.Run).Run), Restart: true})
 	}

@@ -91,7 +91,12 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	s.protectSelf(ctx)
 	s.makeUnits(rec)
 	s.inheritSockets(ctx, rec)
-	return s.runUnits(ctx, alive, control)
+	control.(*net.UnixListener).SetUnlinkOnClose(false) // a socket that is left tells Follow of a failure
+	if err := s.runUnits(ctx, alive, control); err != nil {
+		return err
+	}
+	_ = os.Remove(SocketPath(s.cfg.StateDir)) // with the directory, perhaps
+	return nil
 }
 
 // runUnits runs the units and the listeners; they end in the order in which the

@@ -38,7 +38,7 @@ func writeConfig(p Peer) error {
 	flags := map[string]any{
 		// It finds its address itself, as a machine does whose lease may change.
 		"name": p.Name, "data-dir": p.Dir, "state-dir": p.StateDir(),
-		"kubeconfig-out": p.Kubeconfig(), "cgroup-parent": p.Cgroup,
+		"kubeconfig-out": p.Kubeconfig(), "cgroup-parent": p.Cgroup, "manifests-dir": filepath.Join(p.Dir, "manifests"),
 		// The disk is the whole machine's: how full it is is not the lab's concern.
 		"eviction-hard": []string{"memory.available<100Mi"}, "image-gc-high-threshold": 100,
 	}

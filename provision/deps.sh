@@ -7,6 +7,8 @@
 #   provision/deps.sh vm     what `make test-vm` needs as well
 #   provision/deps.sh browser  what `make browser` needs as well, beside Node.js
 #   provision/deps.sh syslog   the receiver that `make nightly` forwards logs to
+#   provision/deps.sh release ARCH...  what `make release` needs as well, for other machines than this
+#   provision/deps.sh packages  what `make test-packages` needs as well
 #   provision/deps.sh engines DIR  unpacks Debian's containerd and runc into DIR, for the test of other engines
 set -euo pipefail
 
@@ -37,12 +39,21 @@ packages=(
 	xfsprogs            # volumes with xfs, and copies that share their blocks
 	ca-certificates git # the Go modules, the version
 )
+foreign=()
 if [[ ${1:-} == vm ]]; then
 	packages+=(qemu-system-x86)
 elif [[ ${1:-} == browser ]]; then
 	packages+=(chromium fonts-inter)
 elif [[ ${1:-} == syslog ]]; then
 	packages+=(rsyslog rsyslog-gnutls)
+elif [[ ${1:-} == packages ]]; then
+	packages+=(debootstrap rpm)
+elif [[ ${1:-} == release ]]; then
+	for arch in "${@:2}"; do
+		[[ $arch != "$(go env GOHOSTARCH)" ]] || continue
+		foreign+=("$arch")
+		packages+=("gcc-$(sed 's/amd64/x86-64/; s/arm64/aarch64/' <<<"$arch")-linux-gnu" "libc6-dev-$arch-cross" "libseccomp-dev:$arch")
+	done
 fi
 
 if ! command -v go >/dev/null; then
@@ -57,8 +68,8 @@ fi
 missing=()
 for p in "${packages[@]}"; do
 	# shellcheck disable=SC2016 # the format is dpkg's
-	status=$(dpkg-query -W -f '${db:Status-Status}' "$p" 2>/dev/null) || true
-	[[ $status == installed ]] || missing+=("$p")
+	status=$(dpkg-query -W -f ' ${db:Status-Status}' "$p" 2>/dev/null) || true # one for each architecture
+	[[ $status == *" installed"* ]] || missing+=("$p")
 done
 if ((${#missing[@]} == 0)); then
 	exit 0
@@ -69,5 +80,8 @@ if ((EUID != 0)); then
 fi
 echo "deps: installing ${missing[*]}" >&2
 export DEBIAN_FRONTEND=noninteractive
+for arch in "${foreign[@]}"; do
+	dpkg --add-architecture "$arch"
+done
 apt-get update -q >&2
 apt-get install -q -y --no-install-recommends "${missing[@]}" >&2

@@ -27,3 +27,5 @@ tool openapi-gen --go-header-file /dev/null -r /dev/null \
 	--output-dir "${OPENAPI_DIR:-apiserver/openapi}" --output-pkg "$module/apiserver/openapi" \
 	--output-file zz_generated.openapi.go --output-model-name-file zz_generated.model_name.go \
 	"${served[@]}" "${groups[@]}"
+
+go run ./cmd/skein manual markdown >docs/reference.md

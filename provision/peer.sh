@@ -70,6 +70,15 @@ install_program() {
 	mv -f "$program.new" "$program"
 }
 
+# With the unit the peer starts with the machine.
+install_unit() {
+	command -v systemctl >/dev/null || return 0
+	local unit=$here/package/skein.service
+	[[ -e $unit ]] || unit=$here/skein.service
+	install -D -m 0644 -t /usr/local/lib/systemd/system "$unit"
+	systemctl enable --quiet skein.service
+}
+
 import_images() {
 	[[ -n ${SKEIN_IMAGES:-} ]] || return 0
 	local f
@@ -99,6 +108,7 @@ prepare() {
 	install_packages
 	load_modules
 	install_program
+	install_unit
 }
 
 case ${1:-} in

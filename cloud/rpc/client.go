@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 
@@ -13,6 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	cloudprovider "k8s.io/cloud-provider"
+
+	"skein.dev/skein/api/rootfile"
 )
 
 const (
@@ -32,11 +35,17 @@ type Client struct {
 
 var _ cloudprovider.Interface = (*Client)(nil)
 
-// Dial connects to the provider at the absolute path of a Unix socket, and asks what it offers.
+// Dial connects to the provider at the absolute path of a Unix socket that is root's, and asks what it offers.
 func Dial(ctx context.Context, socket string) (*Client, error) {
 	retry := backoff.DefaultConfig
 	retry.MaxDelay = 5 * time.Second
-	conn, err := grpc.NewClient("unix://"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	dial := func(ctx context.Context, _ string) (net.Conn, error) {
+		if err := rootfile.Check(socket); err != nil { // who answers there can have Nodes deleted
+			return nil, err
+		}
+		return (&net.Dialer{}).DialContext(ctx, "unix", socket)
+	}
+	conn, err := grpc.NewClient("passthrough:///provider", grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: retry, MinConnectTimeout: queryTimeout}),
 		grpc.WithDefaultCallOptions(grpc.ForceCodec(jsonCodec{}), grpc.MaxCallRecvMsgSize(maxMessage)))
 	if err != nil {
@@ -49,6 +58,12 @@ func Dial(ctx context.Context, socket string) (*Client, error) {
 	}
 	c.name, c.offers = out.Name, out.Offers
 	return c, nil
+}
+
+// Ping fails if the provider does not answer.
+func (c *Client) Ping(ctx context.Context) error {
+	_, err := c.call(ctx, "Describe", queryTimeout, request{})
+	return err
 }
 
 // Close ends the connection and the calls under way.

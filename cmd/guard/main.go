@@ -35,6 +35,9 @@ func run(args []string) error {
 	if len(args) == 2 && args[0] == guard.WatchdogArg {
 		return runWatchdog(args[1])
 	}
+	if len(args) == 2 && args[0] == guard.FollowArg {
+		return follow(args[1])
+	}
 	if len(args) != 1 {
 		return fmt.Errorf("guard: %s", usage)
 	}
@@ -73,4 +76,15 @@ func runWatchdog(config string) error {
 	}
 	cfg.Log = guard.NewLog(os.Stderr).With("component", "watchdog")
 	return guard.RunWatchdog(ctx, cfg)
+}
+
+func follow(stateDir string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
+	defer stop()
+	signal.Ignore(unix.SIGCHLD) // the guard may be this process's child: it must leave no zombie
+	return guard.Follow(ctx, stateDir, func(state string) {
+		if err := guard.NotifySystemd(state); err != nil {
+			fmt.Fprintln(os.Stderr, "skein:", err)
+		}
+	})
 }

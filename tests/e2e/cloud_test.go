@@ -84,7 +84,7 @@ func cloudWorks(t *testing.T, interrupt func()) {
 }
 
 func TestTheMeshRunsTheControllersOfACloud(t *testing.T) {
-	useOwnLab(t, "--cloud")
+	useOwnLab(t, "--cloud", "--overlay", "never")
 	cloudWorks(t, func() { // the role moves
 		m, err := meshStatus(t.Context(), client(t, "p1"))
 		if err != nil {
@@ -101,7 +101,7 @@ func TestAnExternalCloudControllerManagerWorks(t *testing.T) {
 	if out, err := exec.Command("go", "build", "-o", program, "./testdata/ccm").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	useOwnLab(t, "--cloud", "--set", "cloud-provider=external")
+	useOwnLab(t, "--cloud", "--overlay", "never", "--set", "cloud-provider=external")
 	if got := kubectl(t, "get", "nodes", "-o", "jsonpath={..taints[*].key}"); strings.Count(got, "node.cloudprovider.kubernetes.io/uninitialized") != len(ownMachines) {
 		t.Fatalf("before the cloud has answered the nodes have the taints %q", got)
 	}

@@ -10,14 +10,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
-	"syscall"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/yaml"
 
 	meshv1 "skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/rootfile"
 	"skein.dev/skein/controllers/nodegroup/plan"
 )
 
@@ -54,7 +53,7 @@ func Find(dir, name, id string) (Provider, error) {
 	}
 	program := filepath.Join(dir, name)
 	var s settings
-	raw, err := readTrusted(program + ".yaml")
+	raw, err := rootfile.Read(program + ".yaml")
 	if err == nil {
 		err = yaml.UnmarshalStrict(raw, &s)
 	}
@@ -67,7 +66,7 @@ func Find(dir, name, id string) (Provider, error) {
 	if filepath.Clean(id) != id { // a program may make a path of it
 		return nil, fmt.Errorf("id %q: no part between slashes may be empty, . or .. for a command", id)
 	}
-	if err := checkTrusted(program); errors.Is(err, fs.ErrNotExist) {
+	if err := rootfile.Check(program); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("there is no provider %s in %s; every full peer needs it", name, dir)
 	} else if err != nil {
 		return nil, fmt.Errorf("provider %s: %w", name, err)
@@ -75,29 +74,3 @@ func Find(dir, name, id string) (Provider, error) {
 	return &command{program: program, group: id, fullPeers: s.FullPeers}, nil
 }
 
-func readTrusted(path string) ([]byte, error) {
-	if err := checkTrusted(path); err != nil {
-		return nil, err
-	}
-	return os.ReadFile(path)
-}
-
-// checkTrusted fails if anybody but root and this process's user could change the file or
-// put another in its place.
-func checkTrusted(path string) error {
-	target, err := filepath.EvalSymlinks(path)
-	if err != nil {
-		return err
-	}
-	for _, p := range []string{target, filepath.Dir(target), filepath.Dir(path)} {
-		info, err := os.Stat(p)
-		if err != nil {
-			return err
-		}
-		owner, ok := info.Sys().(*syscall.Stat_t)
-		if !ok || owner.Uid != 0 && int(owner.Uid) != os.Geteuid() || info.Mode().Perm()&0o022 != 0 {
-			return fmt.Errorf("others than root may write %s: `chown root` and `chmod go-w` it", p)
-		}
-	}
-	return nil
-}

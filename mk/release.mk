@@ -1,0 +1,20 @@
+# Releases. Included by ../Makefile; every path is from the root of the module.
+
+COMMIT  ?= HEAD
+ARCHES  ?= amd64 arm64
+# Flags for the compiler get into the programs' build IDs: only builds with the same ones are equal.
+export RELEASE_GOFLAGS ?=
+
+.PHONY: release version test-packages
+
+release: ## programs, packages, image, SBOM and air-gap bundle of a commit, into build/release [COMMIT=HEAD] [ARCHES='amd64 arm64']
+	@./provision/deps.sh release $(ARCHES)
+	rm -rf build/release && ./provision/release.sh build/release $(COMMIT) $(ARCHES)
+
+version:
+	@echo $(VERSION)
+
+test-packages: FROM ?= HEAD~1
+test-packages: ## install, reboot, upgrade from the package of a commit and go back, on fresh Debians with systemd [FROM=HEAD~1]
+	@./provision/deps.sh packages
+	FROM=$(FROM) $(GO) test -vet=off -count 1 -timeout 60m -tags packages -v ./tests/packages

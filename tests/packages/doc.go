@@ -1,0 +1,6 @@
+// Package packages installs releases on fresh Debians with systemd, each in namespaces of this machine,
+// and does to them what docs/install.md tells administrators: `make test-packages`.
+//
+// Its invariant: such a machine has no network but the one to its like, and changes none of this one's
+// files, devices or settings.
+package packages
