@@ -55,8 +55,10 @@ func (v *planner) makeStatus() corev1.PodStatus {
 		v.machine.finalPhase = st.Phase
 	}
 	v.setConditions(&st, initsDone)
-	if st.Phase == corev1.PodFailed && len(v.in.Containers) == 0 && len(v.pod.Status.ContainerStatuses) == 0 {
-		// The node never took it: kubectl shows the reason only if no container waits.
+	refused := v.machine.rejection != nil || v.pod.Status.Phase == corev1.PodFailed
+	if refused && st.Phase == corev1.PodFailed && len(v.in.Containers) == 0 && len(v.pod.Status.ContainerStatuses) == 0 {
+		// The node never took it: kubectl shows the reason only if no container waits. Of one that is
+		// deleted at once the API may have statuses by now, which must not go again.
 		st.InitContainerStatuses, st.ContainerStatuses, st.EphemeralContainerStatuses = nil, nil, nil
 	}
 	return st
