@@ -1,6 +1,9 @@
 package kubelet
 
 import (
+	"cmp"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,6 +22,7 @@ type kubeletMetrics struct {
 	cgroups        *prometheus.HistogramVec
 	storage        *prometheus.HistogramVec
 	evictions      *prometheus.CounterVec
+	terminations   *prometheus.CounterVec
 	relistedAt     time.Time // read and written by watchRuntime alone
 }
 
@@ -37,6 +41,8 @@ func newKubeletMetrics() *kubeletMetrics {
 		storage: prometheus.NewHistogramVec(opts("storage_operation_duration_seconds", "Storage operation duration",
 			[]float64{.1, .25, .5, 1, 2.5, 5, 10, 15, 25, 50, 120, 300, 600}), []string{"migrated", "operation_name", "status", "volume_plugin"}),
 		evictions: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "kubelet_evictions", Help: "Cumulative number of pod evictions by eviction signal"}, []string{"eviction_signal"}),
+		terminations: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "kubelet_terminated_containers_total", Help: "Containers that have ended, by their exit code and its reason"},
+			[]string{"container_type", "exit_code", "reason"}),
 	}
 }
 
@@ -58,6 +64,29 @@ func (m *kubeletMetrics) recordMount(v *corev1.Volume, began time.Time, err erro
 	m.storage.WithLabelValues("false", "volume_mount", status, volume.PluginName(&v.VolumeSource)).Observe(time.Since(began).Seconds())
 }
 
+// countTerminations counts the exits that a pod's status has and the one before had not.
+func (m *kubeletMetrics) countTerminations(before, now *corev1.PodStatus) {
+	count := func(kind string, before, now []corev1.ContainerStatus) {
+		for i := range now {
+			exit := findLastExit(&now[i])
+			if exit == nil || slices.ContainsFunc(before, func(c corev1.ContainerStatus) bool {
+				known := findLastExit(&c)
+				return c.Name == now[i].Name && known != nil && known.ContainerID == exit.ContainerID
+			}) {
+				continue
+			}
+			m.terminations.WithLabelValues(kind, strconv.Itoa(int(exit.ExitCode)), exit.Reason).Inc()
+		}
+	}
+	count("init_container", before.InitContainerStatuses, now.InitContainerStatuses)
+	count("container", before.ContainerStatuses, now.ContainerStatuses)
+	count("ephemeral_container", before.EphemeralContainerStatuses, now.EphemeralContainerStatuses)
+}
+
+func findLastExit(c *corev1.ContainerStatus) *corev1.ContainerStateTerminated {
+	return cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated)
+}
+
 // measureCgroups measures an operation on cgroups until the returned function is called.
 func (m *kubeletMetrics) measureCgroups(operation string) (end func()) {
 	began := time.Now()
@@ -67,7 +96,7 @@ func (m *kubeletMetrics) measureCgroups(operation string) (end func()) {
 // allMetrics returns what the node API serves at /metrics beside its own.
 func (k *Kubelet) allMetrics() metrics.Group {
 	m := k.metrics
-	return metrics.Group{m.podStart, m.podWorker, m.relist, m.relistInterval, m.cgroups, m.storage, m.evictions, k.runtime.Metrics(), volumeCount{k}}
+	return metrics.Group{m.podStart, m.podWorker, m.relist, m.relistInterval, m.cgroups, m.storage, m.evictions, m.terminations, k.runtime.Metrics(), volumeCount{k}}
 }
 
 // volumeCount counts the volumes of the node's pods. It implements prometheus.Collector.

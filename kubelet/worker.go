@@ -1,6 +1,7 @@
 package kubelet
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -58,6 +59,7 @@ type podWorker struct {
 	retryAt          time.Time            // when to sync again after a failed action
 	adopted          bool                 // the first sync has been done
 	reportedWaiting  map[string]string    // waiting reason by container, as of the last event
+	lastStatus       *corev1.PodStatus    // that was reported; read-only
 	rejection        *lifecycle.Rejection // why the node has not admitted the pod
 	firstSeen        time.Time            // zero once the pod runs, and if it has been started before
 
@@ -296,6 +298,8 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 	w.reportBackOff(&plan.Status)
 	if !gone && !w.orphan && !now.Before(plan.HoldStatusUntil) {
 		w.setDeviceHealth(pod, &plan.Status)
+		w.k.metrics.countTerminations(cmp.Or(w.lastStatus, &pod.Status), &plan.Status)
+		w.lastStatus = &plan.Status
 		w.reportStatus(pod, &plan)
 	}
 	next = earlierTime(plan.WakeAt, w.refreshVolumes(ctx, pod, plan, now))
