@@ -28,7 +28,7 @@ func host(t *testing.T, format string, args ...any) string {
 // release returns the directory of a commit's release for this machine, which is made once.
 func release(t *testing.T, commit string) string {
 	t.Helper()
-	return host(t, `c=$(git rev-parse %s); dir=$PWD/build/packages/$c
+	return host(t, `c=$(git rev-parse %s); dir=$PWD/build/packages/$c; mkdir -p build/packages
 		[ -e $dir/SHA256SUMS ] || { rm -rf $dir; provision/release.sh $dir $c %s 2>$dir.log || { cat $dir.log; false; }; }
 		echo $dir`, commit, runtime.GOARCH)
 }
