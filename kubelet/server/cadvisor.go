@@ -86,7 +86,7 @@ func containerLabels(container, id, image, name string, pod *runtimeapi.PodSandb
 
 // addMachine adds what the machine has and uses.
 func (m *cadvisorMetrics) addMachine() {
-	_, total := nodeMemory()
+	_, total, _ := nodeMemory()
 	m.addLine("machine_cpu_cores", "", float64(runtime.NumCPU()), 0)
 	m.addLine("machine_memory_bytes", "", float64(total), 0)
 	cpu, memory := nodeUsage()

@@ -30,6 +30,7 @@ func TestTheSettingsSayWhichPathsLeadIntoTheNode(t *testing.T) {
 		{secret, "GET /configz", `"maxPods":7`},
 		{secret, "GET /runningpods/", `"containers":[{"name":"c","image":"example.test/app:1"`},
 		{secret, "GET /stats/summary", `"ephemeral-storage":{`},
+		{secret, "GET /stats/summary", `"rssBytes":`}, // of the node: upstream's clients crash without
 		{secret, "POST /checkpoint/ns/a/other", "container not found"},
 		{secret, "POST /checkpoint/ns/a/c?timeout=soon", "cannot parse"},
 		{secret, "POST /checkpoint/ns/a/c", "checkpointing of ns/a/c failed (method CheckpointContainer not implemented)"},

@@ -40,11 +40,11 @@ func (s *Server) serveSummary(w http.ResponseWriter, r *http.Request) {
 	}
 	now := metav1.Now()
 	cpu, mem := nodeUsage()
-	available, _ := nodeMemory()
+	available, _, rss := nodeMemory()
 	out := stats.Summary{Node: stats.NodeStats{
 		NodeName: s.cfg.NodeName, StartTime: metav1.NewTime(s.started),
 		CPU:    &stats.CPUStats{Time: now, UsageCoreNanoSeconds: &cpu},
-		Memory: &stats.MemoryStats{Time: now, WorkingSetBytes: &mem, UsageBytes: &mem, AvailableBytes: &available},
+		Memory: &stats.MemoryStats{Time: now, WorkingSetBytes: &mem, UsageBytes: &mem, AvailableBytes: &available, RSSBytes: &rss},
 		Swap:   readNodeSwap(),
 		Fs:     ReadFsStats(s.cfg.RootDir), Runtime: s.imageFsStats(r.Context()),
 	}}
@@ -152,12 +152,13 @@ func nodeUsage() (cpu, memory uint64) {
 			}
 		}
 	}
-	available, total := nodeMemory()
+	available, total, _ := nodeMemory()
 	return cpu, total - min(total, available)
 }
 
-// nodeMemory returns the machine's available and total memory in bytes.
-func nodeMemory() (available, total uint64) {
+// nodeMemory returns the machine's available, total and anonymous memory in bytes. The last is what
+// upstream calls the node's RSS.
+func nodeMemory() (available, total, anonymous uint64) {
 	kib := map[string]uint64{}
 	if b, err := os.ReadFile("/proc/meminfo"); err == nil {
 		for sc := bufio.NewScanner(bytes.NewReader(b)); sc.Scan(); {
@@ -168,7 +169,7 @@ func nodeMemory() (available, total uint64) {
 			}
 		}
 	}
-	return kib["MemAvailable:"] << 10, kib["MemTotal:"] << 10
+	return kib["MemAvailable:"] << 10, kib["MemTotal:"] << 10, kib["AnonPages:"] << 10
 }
 
 // serveResourceMetrics serves /metrics/resource, which metrics-server reads.
