@@ -62,9 +62,9 @@ type Guest struct {
 // Address is that of a guest with a Port, which a step must give to eth0.
 const Address = "10.0.2.15/24"
 
-// kernelArguments are mostly about the emulator. On a busy machine the kernel would find that its timer
+// KernelArguments are mostly about the emulator. On a busy machine the kernel would find that its timer
 // and its clock do not work; code is translated anew for each address that it is loaded at.
-const kernelArguments = "console=ttyS0 quiet panic=-1 mitigations=off random.trust_cpu=on no_timer_check tsc=reliable norandmaps init_on_alloc=0"
+const KernelArguments = "console=ttyS0 quiet panic=-1 mitigations=off random.trust_cpu=on no_timer_check tsc=reliable norandmaps init_on_alloc=0"
 
 // describeCard returns QEMU's words for the guest's network card.
 func (g *Guest) describeCard() string {
@@ -94,7 +94,7 @@ func (g *Guest) Run(ctx context.Context) error {
 	cmd := exec.CommandContext(ctx, "qemu-system-x86_64",
 		"-accel", "tcg", "-M", "q35", "-cpu", "max", "-m", fmt.Sprint(g.Memory),
 		"-nographic", "-no-reboot", "-nodefaults", "-serial", "stdio", "-nic", g.describeCard(),
-		"-kernel", g.Kernel.Image, "-initrd", archive, "-append", kernelArguments)
+		"-kernel", g.Kernel.Image, "-initrd", archive, "-append", KernelArguments)
 	if g.OwnTime {
 		cmd.Args = append(cmd.Args, "-smp", "1", "-icount", "shift=0")
 	} else {
