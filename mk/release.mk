@@ -5,7 +5,7 @@ ARCHES  ?= amd64 arm64
 # Flags for the compiler get into the programs' build IDs: only builds with the same ones are equal.
 export RELEASE_GOFLAGS ?=
 
-.PHONY: release version test-packages
+.PHONY: release version test-packages docs-test
 
 release: ## programs, packages, image, SBOM and air-gap bundle of a commit, into build/release [COMMIT=HEAD] [ARCHES='amd64 arm64']
 	@./provision/deps.sh release $(ARCHES)
@@ -17,4 +17,8 @@ version:
 test-packages: FROM ?= HEAD~1
 test-packages: ## install, reboot, upgrade from the package of a commit and go back, on fresh Debians with systemd [FROM=HEAD~1]
 	@./provision/deps.sh packages
-	FROM=$(FROM) $(GO) test -vet=off -count 1 -timeout 60m -tags packages -v ./tests/packages
+	FROM=$(FROM) $(GO) test -vet=off -count 1 -timeout 90m -tags packages -v ./tests/packages
+
+docs-test: ## the commands of docs/start.md, on a fresh Debian
+	@./provision/deps.sh packages
+	$(GO) test -vet=off -count 1 -timeout 60m -tags packages -run OnAFreshDebian -v ./tests/packages

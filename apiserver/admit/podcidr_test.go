@@ -15,7 +15,7 @@ func TestAMachineHasNoPodCIDRsButItsOwn(t *testing.T) {
 	for cidr, own := range map[string]bool{"10.244.3.0/24": true, "10.244.0.0/25": false} {
 		for _, spec := range []corev1.NodeSpec{{PodCIDR: cidr}, {PodCIDRs: []string{"10.244.3.0/24", cidr}}} {
 			n := &corev1.Node{ObjectMeta: named("", "w1"), Spec: spec}
-			for _, r := range []request{{obj: n}, {obj: n, op: admission.Update, old: &corev1.Node{ObjectMeta: n.ObjectMeta}}} {
+			for _, r := range []request{{obj: n.DeepCopy()}, {obj: n, op: admission.Update, old: &corev1.Node{ObjectMeta: n.ObjectMeta}}} {
 				r.user = "system:node:w1"
 				if err := c.admit(t, r); own != (err == nil) || !own && !apierrors.IsForbidden(err) {
 					t.Errorf("%s of %+v: got %v", r.op, spec, err)
