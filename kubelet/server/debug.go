@@ -35,6 +35,7 @@ func (s *Server) mountDebugging(mux *http.ServeMux) {
 	always := new(true)
 	handle("GET /logs/", s.cfg.Settings.EnableSystemLogHandler, s.serveMachineLogs)
 	handle("GET /configz", always, s.serveSettings)
+	handle("GET /runningpods", always, s.serveRunningPods)
 	handle("GET /runningpods/{$}", always, s.serveRunningPods)
 	handle("POST /checkpoint/{namespace}/{pod}/{container}", always, s.serveCheckpoint)
 	handle("GET /containerLogs/{namespace}/{pod}/{container}", always, s.serveLogs)

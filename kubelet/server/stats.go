@@ -24,10 +24,27 @@ func (s *Server) sandboxStats(ctx context.Context) ([]*runtimeapi.PodSandboxStat
 	r, err := s.cfg.Runtime.ListPodSandboxStats(ctx, &runtimeapi.ListPodSandboxStatsRequest{
 		Filter: &runtimeapi.PodSandboxStatsFilter{LabelSelector: map[string]string{cri.LabelNode: s.cfg.NodeName}},
 	})
-	if err != nil {
-		return nil, fmt.Errorf("list pod statistics: %w", err)
+	if err == nil {
+		return r.Stats, nil
 	}
-	return r.Stats, nil
+	if each := s.readEachSandbox(ctx); len(each) > 0 {
+		return each, nil
+	}
+	return nil, fmt.Errorf("list pod statistics: %w", err)
+}
+
+// readEachSandbox returns the statistics of the pods that have them. containerd tells of none when it
+// cannot read those of one, as while its cgroup goes.
+func (s *Server) readEachSandbox(ctx context.Context) (all []*runtimeapi.PodSandboxStats) {
+	sandboxes, _ := s.cfg.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{ // the caller has an error to tell
+		Filter: &runtimeapi.PodSandboxFilter{LabelSelector: map[string]string{cri.LabelNode: s.cfg.NodeName}},
+	})
+	for _, sandbox := range sandboxes.GetItems() {
+		if r, err := s.cfg.Runtime.ListPodSandboxStats(ctx, &runtimeapi.ListPodSandboxStatsRequest{Filter: &runtimeapi.PodSandboxStatsFilter{Id: sandbox.Id}}); err == nil {
+			all = append(all, r.Stats...)
+		}
+	}
+	return all
 }
 
 // serveSummary serves /stats/summary: CPU, memory, network, processes and file

@@ -21,6 +21,9 @@ func (r *Runtime) Use(container string, bytes uint64) {
 	r.memory[container] = bytes
 }
 
+// Unreadable, for [Runtime.Use], makes each list of statistics fail that would have the container.
+const Unreadable = ^uint64(0)
+
 // ListPodSandboxStats tells the memory of pods that match the filter's labels.
 func (r *Runtime) ListPodSandboxStats(_ context.Context, q *runtimeapi.ListPodSandboxStatsRequest) (*runtimeapi.ListPodSandboxStatsResponse, error) {
 	r.mu.Lock()
@@ -30,7 +33,7 @@ func (r *Runtime) ListPodSandboxStats(_ context.Context, q *runtimeapi.ListPodSa
 	}
 	out := &runtimeapi.ListPodSandboxStatsResponse{}
 	for _, s := range r.sandboxes {
-		if !hasLabels(s.cfg.Labels, q.GetFilter().GetLabelSelector()) {
+		if id := q.GetFilter().GetId(); id != "" && id != s.id || !hasLabels(s.cfg.Labels, q.GetFilter().GetLabelSelector()) {
 			continue
 		}
 		sum := uint64(0)
@@ -40,6 +43,9 @@ func (r *Runtime) ListPodSandboxStats(_ context.Context, q *runtimeapi.ListPodSa
 				continue
 			}
 			used := r.memory[c.cfg.Metadata.Name]
+			if used == Unreadable {
+				return nil, status.Error(codes.Unknown, "cgroup deleted")
+			}
 			sum += used
 			linux.Containers = append(linux.Containers, &runtimeapi.ContainerStats{
 				Attributes: &runtimeapi.ContainerAttributes{Id: c.id, Metadata: c.cfg.Metadata, Labels: c.cfg.Labels},
