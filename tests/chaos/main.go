@@ -45,7 +45,7 @@ type run struct {
 	lateWrites int
 }
 
-func runChaos(ctx context.Context) error {
+func runChaos(ctx context.Context) (failure error) {
 	minutes := flag.Float64("minutes", 30, "how long faults go on")
 	most := flag.Int("faults", 0, "end after so many faults; 0: when the time is over")
 	peers := flag.Int("peers", 5, "how many peers the lab has")
@@ -81,6 +81,9 @@ func runChaos(ctx context.Context) error {
 		r.mesh.names = append(r.mesh.names, fmt.Sprintf("p%d", i+1))
 	}
 	defer func() {
+		if failure != nil {
+			keepLogs(dir)
+		}
 		if _, err := r.mesh.runLab(context.WithoutCancel(ctx), "down"); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 		}
@@ -105,6 +108,21 @@ func runChaos(ctx context.Context) error {
 		return r.provokeTwoWriters(ctx)
 	}
 	return r.injectFaults(ctx, makePlan(*seed, *peers, kinds), time.Duration(*minutes*float64(time.Minute)), *most)
+}
+
+// keepLogs copies the peers' logs out of the lab in dir, which is about to go.
+func keepLogs(dir string) {
+	const kept = "build/chaos"
+	err := errors.Join(os.RemoveAll(kept), os.MkdirAll(kept, 0o700))
+	logs, _ := filepath.Glob(filepath.Join(dir, "*", "*.log")) // the pattern is good
+	for _, path := range logs {
+		text, unread := os.ReadFile(path)
+		err = errors.Join(err, unread, os.WriteFile(filepath.Join(kept, filepath.Base(filepath.Dir(path))+"-"+filepath.Base(path)), text, 0o600))
+	}
+	fmt.Fprintln(os.Stderr, "the peers' logs are in", kept)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+	}
 }
 
 // startWorkloads starts the Service, those that ask it, and the database.
