@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// FollowArg, with a state directory, has the guard's program call [Follow].
+// FollowArg has the guard's program call [Follow] with the next argument.
 const FollowArg = "follow"
 
 const (

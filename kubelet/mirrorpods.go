@@ -1,6 +1,7 @@
 package kubelet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,6 +140,8 @@ func (m *mirrorPods) isOutdated(mirror *corev1.Pod, static []*corev1.Pod) bool {
 // reportStatus queues the status of a plan for the API. A static pod keeps it itself, as
 // the state machine goes by what was reported, and its mirror gets a copy.
 func (w *podWorker) reportStatus(pod *corev1.Pod, plan *lifecycle.Plan) {
+	w.k.metrics.countTerminations(cmp.Or(w.lastStatus, &pod.Status), &plan.Status)
+	w.lastStatus = &plan.Status
 	if !mirrorpod.IsStatic(pod) {
 		w.k.status.Set(pod, &plan.Status, plan.Clean)
 		return

@@ -1,7 +1,6 @@
 package kubelet
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -298,8 +297,6 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 	w.reportBackOff(&plan.Status)
 	if !gone && !w.orphan && !now.Before(plan.HoldStatusUntil) {
 		w.setDeviceHealth(pod, &plan.Status)
-		w.k.metrics.countTerminations(cmp.Or(w.lastStatus, &pod.Status), &plan.Status)
-		w.lastStatus = &plan.Status
 		w.reportStatus(pod, &plan)
 	}
 	next = earlierTime(plan.WakeAt, w.refreshVolumes(ctx, pod, plan, now))

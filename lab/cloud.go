@@ -120,7 +120,7 @@ func (c *Cloud) HasClusterID() bool { return true }
 func (c *Cloud) Instances() (cloudprovider.Instances, bool) { return nil, false }
 
 // Zones implements cloudprovider.Interface.
-func (c *Cloud) Zones() (cloudprovider.Zones, bool) { return nil, false } //nolint:staticcheck // the interface has it
+func (c *Cloud) Zones() (cloudprovider.Zones, bool) { return nil, false }
 
 // Clusters implements cloudprovider.Interface.
 func (c *Cloud) Clusters() (cloudprovider.Clusters, bool) { return nil, false }

@@ -101,7 +101,7 @@ func (a *Applier) Run(ctx context.Context) error {
 			said = a.report(ctx, said, err)
 		}
 		if sleep.For(ctx, a.cfg.Period) != nil {
-			return nil
+			return nil //nolint:nilerr // ctx has ended
 		}
 	}
 }

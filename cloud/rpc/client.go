@@ -107,7 +107,7 @@ func (c *Client) HasClusterID() bool { return true }
 func (c *Client) Instances() (cloudprovider.Instances, bool) { return nil, false }
 
 // Zones implements cloudprovider.Interface. InstancesV2 has replaced it.
-func (c *Client) Zones() (cloudprovider.Zones, bool) { return nil, false } //nolint:staticcheck // the interface has it
+func (c *Client) Zones() (cloudprovider.Zones, bool) { return nil, false }
 
 // Clusters implements cloudprovider.Interface. No controller asks for them.
 func (c *Client) Clusters() (cloudprovider.Clusters, bool) { return nil, false }

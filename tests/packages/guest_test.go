@@ -71,7 +71,7 @@ func TestTheFirstPageWorksOnDebiansKernelAndSurvivesAReboot(t *testing.T) {
 		var said strings.Builder
 		cmd := exec.CommandContext(ctx, "qemu-system-x86_64", "-accel", "tcg", "-M", "q35", "-cpu", "max", "-m", "2048", "-icount", "shift=0",
 			"-nographic", "-no-reboot", "-nodefaults", "-serial", "stdio", "-drive", "if=none,id=disk,format=raw,cache=unsafe,file="+disk, "-device", "nvme,drive=disk,serial=1",
-			"-kernel", kernel.Image, "-append", vm.KernelArguments+" root=/dev/nvme0n1 rootwait rw")
+			"-kernel", kernel.Image, "-append", vm.KernelArguments+" root=/dev/nvme0n1 rootwait rw init=/lib/systemd/systemd")
 		cmd.Stdout = io.MultiWriter(t.Output(), &said)
 		cmd.Stderr = cmd.Stdout
 		err := cmd.Run()

@@ -73,4 +73,3 @@ func Find(dir, name, id string) (Provider, error) {
 	}
 	return &command{program: program, group: id, fullPeers: s.FullPeers}, nil
 }
-

@@ -21,7 +21,7 @@ func (r *Runtime) Use(container string, bytes uint64) {
 	r.memory[container] = bytes
 }
 
-// Unreadable, for [Runtime.Use], makes each list of statistics fail that would have the container.
+// Unreadable is a use of memory that makes each list of statistics fail that would have the container.
 const Unreadable = ^uint64(0)
 
 // ListPodSandboxStats tells the memory of pods that match the filter's labels.
