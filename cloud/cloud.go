@@ -83,8 +83,9 @@ func New(cfg Config) (*Controllers, error) {
 // that does not answer, and so never fails: the other controllers of the role should stay where they are.
 func (c *Controllers) Run(ctx context.Context, fence role.Fence) error {
 	defer c.cfg.Report(nil)
-	for said := ""; ; {
-		err := c.runProvider(ctx, fence)
+	said := ""
+	for {
+		err := c.runProvider(ctx, fence, func() { said = ""; c.cfg.Report(nil) })
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -97,9 +98,9 @@ func (c *Controllers) Run(ctx context.Context, fence role.Fence) error {
 	}
 }
 
-// runProvider returns why it has ended. Its informers are its own, not those of the
-// replica: upstream's controllers never take their handlers back.
-func (c *Controllers) runProvider(ctx context.Context, fence role.Fence) error {
+// runProvider calls started once the controllers are made, and returns why they have ended. Their informers
+// are their own, not those of the replica: upstream's controllers never take their handlers back.
+func (c *Controllers) runProvider(ctx context.Context, fence role.Fence, started func()) error {
 	if !c.cfg.HasQuorum() {
 		return errNoQuorum
 	}
@@ -121,7 +122,7 @@ func (c *Controllers) runProvider(ctx context.Context, fence role.Fence) error {
 	if err != nil {
 		return fmt.Errorf("make controllers of provider %s: %w", provider.ProviderName(), err)
 	}
-	c.cfg.Report(nil)
+	started()
 	c.cfg.Log.InfoContext(ctx, "the cloud's controllers start", "provider", provider.ProviderName(), "controllers", len(loops))
 	factory.Start(ctx.Done())
 	metrics := controllermetrics.NewControllerManagerMetrics("cloud-controller-manager")

@@ -142,4 +142,10 @@ func TestAProviderThatIsCompiledInGetsItsFileAndStopsWithoutQuorum(t *testing.T)
 	if err := <-reports; err == nil || err.Error() != "no quorum" {
 		t.Errorf("cut off: got %v", err)
 	}
+	for _, off := range []bool{false, true} { // the same trouble again is told again
+		cutOff.Store(off)
+		if err := <-reports; off != (err != nil) {
+			t.Errorf("cut off %t: got %v", off, err)
+		}
+	}
 }
