@@ -104,7 +104,7 @@ func (c *Controllers) runProvider(ctx context.Context, fence role.Fence, started
 	if !c.cfg.HasQuorum() {
 		return errNoQuorum
 	}
-	provider, err := c.cfg.Provider.open(ctx)
+	provider, err := c.cfg.Provider.openProvider(ctx)
 	if err != nil {
 		return err
 	}

@@ -47,8 +47,8 @@ func (p Provider) Check() error {
 	return nil
 }
 
-// open returns a provider that has not been initialized; the caller closes it with closeProvider.
-func (p Provider) open(ctx context.Context) (cloudprovider.Interface, error) {
+// openProvider returns a provider that has not been initialized; the caller closes it with closeProvider.
+func (p Provider) openProvider(ctx context.Context) (cloudprovider.Interface, error) {
 	if socket, ok := strings.CutPrefix(p.Name, socketScheme); ok {
 		return rpc.Dial(ctx, socket)
 	}

@@ -9,9 +9,9 @@ import (
 	"skein.dev/skein/guard"
 )
 
-// follow has Follow stand for a socket that answers as a guard does, and ends with a wish to stop. It
+// startFollower has Follow stand for a socket that answers as a guard does, and ends with a wish to stop. It
 // returns once the watchdog has been fed.
-func follow(ctx context.Context, t *testing.T) (*net.UnixListener, <-chan error) {
+func startFollower(ctx context.Context, t *testing.T) (*net.UnixListener, <-chan error) {
 	t.Helper()
 	dir := t.TempDir()
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: guard.SocketPath(dir)})
@@ -42,8 +42,8 @@ func follow(ctx context.Context, t *testing.T) (*net.UnixListener, <-chan error)
 
 func TestTheServiceFailsOnlyIfItsGuardWasKilled(t *testing.T) {
 	t.Parallel()
-	stopped, stoppedEnds := follow(t.Context(), t)
-	killed, killedEnds := follow(t.Context(), t)
+	stopped, stoppedEnds := startFollower(t.Context(), t)
+	killed, killedEnds := startFollower(t.Context(), t)
 	killed.SetUnlinkOnClose(false)
 	_, _ = stopped.Close(), killed.Close()
 	if inOrder, afterKill := <-stoppedEnds, <-killedEnds; inOrder != nil || afterKill == nil {
@@ -53,7 +53,7 @@ func TestTheServiceFailsOnlyIfItsGuardWasKilled(t *testing.T) {
 
 func TestAServiceThatIsStoppedStopsItsGuard(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
-	l, ended := follow(ctx, t)
+	l, ended := startFollower(ctx, t)
 	stop()
 	if err := <-ended; err != nil || l.Close() == nil {
 		t.Errorf("got %v, or the guard goes on", err)

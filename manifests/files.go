@@ -115,7 +115,7 @@ func signJSON(key []byte, values ...any) string {
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-func (s source) sign(key []byte, o *unstructured.Unstructured) string {
+func (s source) computeMAC(key []byte, o *unstructured.Unstructured) string {
 	return signJSON(key, "manifest source", o.GetKind(), o.GetNamespace(), o.GetName(), s.Peer, s.File, s.Changed, s.Sum)
 }
 
@@ -123,9 +123,9 @@ func (s source) sign(key []byte, o *unstructured.Unstructured) string {
 // live is of another peer's file that differs and is newer.
 func stampObject(o, live *unstructured.Unstructured, own source, key []byte) (body []byte, wins bool, _ error) {
 	own.Sum = signJSON(key, "manifest object", o.Object)
-	own.MAC = own.sign(key, o)
+	own.MAC = own.computeMAC(key, o)
 	var other source
-	genuine := json.Unmarshal([]byte(live.GetAnnotations()[SourceAnnotation]), &other) == nil && hmac.Equal([]byte(other.MAC), []byte(other.sign(key, o)))
+	genuine := json.Unmarshal([]byte(live.GetAnnotations()[SourceAnnotation]), &other) == nil && hmac.Equal([]byte(other.MAC), []byte(other.computeMAC(key, o)))
 	if genuine && other.Peer != own.Peer && !own.Changed.After(other.Changed) {
 		if other.Sum != own.Sum {
 			return nil, false, nil

@@ -98,7 +98,7 @@ func (a *Applier) Run(ctx context.Context) error {
 				due = 0
 				break
 			}
-			said = a.report(ctx, said, err)
+			said = a.reportChange(ctx, said, err)
 		}
 		if sleep.For(ctx, a.cfg.Period) != nil {
 			return nil //nolint:nilerr // ctx has ended
@@ -106,8 +106,8 @@ func (a *Applier) Run(ctx context.Context) error {
 	}
 }
 
-// report tells of err unless that was said before, and returns what has been said.
-func (a *Applier) report(ctx context.Context, said string, err error) string {
+// reportChange tells of err unless that was said before, and returns what has been said.
+func (a *Applier) reportChange(ctx context.Context, said string, err error) string {
 	now := ""
 	if err != nil {
 		now = err.Error()

@@ -52,7 +52,7 @@ func Dial(ctx context.Context, socket string) (*Client, error) {
 		return nil, fmt.Errorf("connect to the provider at %s: %w", socket, err)
 	}
 	c := &Client{conn: conn}
-	out, err := c.call(ctx, "Describe", queryTimeout, request{})
+	out, err := c.callMethod(ctx, "Describe", queryTimeout, request{})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("ask the provider at %s: %w", socket, err), conn.Close())
 	}
@@ -62,15 +62,15 @@ func Dial(ctx context.Context, socket string) (*Client, error) {
 
 // Ping fails if the provider does not answer.
 func (c *Client) Ping(ctx context.Context) error {
-	_, err := c.call(ctx, "Describe", queryTimeout, request{})
+	_, err := c.callMethod(ctx, "Describe", queryTimeout, request{})
 	return err
 }
 
 // Close ends the connection and the calls under way.
 func (c *Client) Close() error { return c.conn.Close() }
 
-// call returns sentinels as they are: upstream's controllers compare them with ==.
-func (c *Client) call(ctx context.Context, name string, timeout time.Duration, in request) (out reply, _ error) {
+// callMethod returns sentinels as they are: upstream's controllers compare them with ==.
+func (c *Client) callMethod(ctx context.Context, name string, timeout time.Duration, in request) (out reply, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := c.conn.Invoke(ctx, "/"+serviceName+"/"+name, &in, &out)
@@ -129,39 +129,39 @@ func (c *Client) LoadBalancer() (cloudprovider.LoadBalancer, bool) {
 
 // InstanceExists implements cloudprovider.InstancesV2.
 func (c *Client) InstanceExists(ctx context.Context, node *corev1.Node) (bool, error) {
-	out, err := c.call(ctx, "InstanceExists", queryTimeout, request{Node: node})
+	out, err := c.callMethod(ctx, "InstanceExists", queryTimeout, request{Node: node})
 	exists, err := requireField("exists", out.Exists, err)
 	return *exists, err
 }
 
 // InstanceShutdown implements cloudprovider.InstancesV2.
 func (c *Client) InstanceShutdown(ctx context.Context, node *corev1.Node) (bool, error) {
-	out, err := c.call(ctx, "InstanceShutdown", queryTimeout, request{Node: node})
+	out, err := c.callMethod(ctx, "InstanceShutdown", queryTimeout, request{Node: node})
 	off, err := requireField("shutdown", out.Shutdown, err)
 	return *off, err
 }
 
 // InstanceMetadata implements cloudprovider.InstancesV2.
 func (c *Client) InstanceMetadata(ctx context.Context, node *corev1.Node) (*cloudprovider.InstanceMetadata, error) {
-	out, err := c.call(ctx, "InstanceMetadata", queryTimeout, request{Node: node})
+	out, err := c.callMethod(ctx, "InstanceMetadata", queryTimeout, request{Node: node})
 	return requireField("metadata", out.Metadata, err)
 }
 
 // ListRoutes implements cloudprovider.Routes.
 func (c *Client) ListRoutes(ctx context.Context, cluster string) ([]*cloudprovider.Route, error) {
-	out, err := c.call(ctx, "ListRoutes", queryTimeout, request{Cluster: cluster})
+	out, err := c.callMethod(ctx, "ListRoutes", queryTimeout, request{Cluster: cluster})
 	return slices.DeleteFunc(out.Routes, func(r *cloudprovider.Route) bool { return r == nil }), err
 }
 
 // CreateRoute implements cloudprovider.Routes.
 func (c *Client) CreateRoute(ctx context.Context, cluster, nameHint string, route *cloudprovider.Route) error {
-	_, err := c.call(ctx, "CreateRoute", changeTimeout, request{Cluster: cluster, NameHint: nameHint, Route: route})
+	_, err := c.callMethod(ctx, "CreateRoute", changeTimeout, request{Cluster: cluster, NameHint: nameHint, Route: route})
 	return err
 }
 
 // DeleteRoute implements cloudprovider.Routes.
 func (c *Client) DeleteRoute(ctx context.Context, cluster string, route *cloudprovider.Route) error {
-	_, err := c.call(ctx, "DeleteRoute", changeTimeout, request{Cluster: cluster, Route: route})
+	_, err := c.callMethod(ctx, "DeleteRoute", changeTimeout, request{Cluster: cluster, Route: route})
 	return err
 }
 
@@ -172,25 +172,25 @@ func (c *Client) GetLoadBalancerName(_ context.Context, _ string, svc *corev1.Se
 
 // GetLoadBalancer implements cloudprovider.LoadBalancer.
 func (c *Client) GetLoadBalancer(ctx context.Context, cluster string, svc *corev1.Service) (*corev1.LoadBalancerStatus, bool, error) {
-	out, err := c.call(ctx, "GetLoadBalancer", queryTimeout, request{Cluster: cluster, Service: svc})
+	out, err := c.callMethod(ctx, "GetLoadBalancer", queryTimeout, request{Cluster: cluster, Service: svc})
 	exists, err := requireField("exists", out.Exists, err)
 	return out.Status, *exists, err
 }
 
 // EnsureLoadBalancer implements cloudprovider.LoadBalancer.
 func (c *Client) EnsureLoadBalancer(ctx context.Context, cluster string, svc *corev1.Service, nodes []*corev1.Node) (*corev1.LoadBalancerStatus, error) {
-	out, err := c.call(ctx, "EnsureLoadBalancer", changeTimeout, request{Cluster: cluster, Service: svc, Nodes: nodes})
+	out, err := c.callMethod(ctx, "EnsureLoadBalancer", changeTimeout, request{Cluster: cluster, Service: svc, Nodes: nodes})
 	return requireField("status", out.Status, err)
 }
 
 // UpdateLoadBalancer implements cloudprovider.LoadBalancer.
 func (c *Client) UpdateLoadBalancer(ctx context.Context, cluster string, svc *corev1.Service, nodes []*corev1.Node) error {
-	_, err := c.call(ctx, "UpdateLoadBalancer", changeTimeout, request{Cluster: cluster, Service: svc, Nodes: nodes})
+	_, err := c.callMethod(ctx, "UpdateLoadBalancer", changeTimeout, request{Cluster: cluster, Service: svc, Nodes: nodes})
 	return err
 }
 
 // EnsureLoadBalancerDeleted implements cloudprovider.LoadBalancer.
 func (c *Client) EnsureLoadBalancerDeleted(ctx context.Context, cluster string, svc *corev1.Service) error {
-	_, err := c.call(ctx, "EnsureLoadBalancerDeleted", changeTimeout, request{Cluster: cluster, Service: svc})
+	_, err := c.callMethod(ctx, "EnsureLoadBalancerDeleted", changeTimeout, request{Cluster: cluster, Service: svc})
 	return err
 }

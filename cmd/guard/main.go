@@ -36,7 +36,7 @@ func run(args []string) error {
 		return runWatchdog(args[1])
 	}
 	if len(args) == 2 && args[0] == guard.FollowArg {
-		return follow(args[1])
+		return runFollower(args[1])
 	}
 	if len(args) != 1 {
 		return fmt.Errorf("guard: %s", usage)
@@ -78,7 +78,7 @@ func runWatchdog(config string) error {
 	return guard.RunWatchdog(ctx, cfg)
 }
 
-func follow(stateDir string) error {
+func runFollower(stateDir string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
 	signal.Ignore(unix.SIGCHLD) // the guard may be this process's child: it must leave no zombie

@@ -19,7 +19,7 @@ func kubectlShows(t *testing.T, what, want string, args ...string) {
 	took := eventually(t, what, 2*time.Minute, func() error {
 		got, err := trySkein(append([]string{"kubectl"}, args...)...)
 		if err == nil && !strings.Contains(got, want) {
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // each kubectl takes CPU from the lab
 			err = fmt.Errorf("got %q, want %q", got, want)
 		}
 		return err
@@ -30,13 +30,7 @@ func kubectlShows(t *testing.T, what, want string, args ...string) {
 // answersOutside waits until the pod answers at the address to a machine outside of the cluster.
 func answersOutside(t *testing.T, address, pod string) {
 	t.Helper()
-	eventually(t, pod+" answers at "+address, 2*time.Minute, func() error {
-		out, err := exec.Command("nsenter", "--net="+fabric(), "curl", "-sSm3", "http://"+address).CombinedOutput()
-		if err != nil || !strings.Contains(string(out), pod) {
-			return errors.New(string(out))
-		}
-		return nil
-	})
+	eventually(t, pod+" answers at "+address, 2*time.Minute, func() error { return curlOutside(pod, "http://"+address) })
 }
 
 // cloudWorks checks what all four controllers of a cloud do, on the lab of useOwnLab.

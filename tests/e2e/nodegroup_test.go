@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // labProvider has one machine, the lab's w1. The peer that runs it is in namespaces of its own,
@@ -52,24 +51,13 @@ func TestANodeGroupGetsAMachineForAPodAndGivesItBack(t *testing.T) {
 				kubectl(t, "delete", "nodegroup/spare", "pod/picky", "--ignore-not-found", "--wait=false")
 			})
 			kubectl(t, "run", "picky", "--image=skein.dev/examples/hello:v1", "--image-pull-policy=IfNotPresent", `--overrides={"spec":{"nodeSelector":{"sort":"spare"}}}`)
-			shows := func(what, want string, args ...string) {
-				t.Helper()
-				took := eventually(t, what, 2*time.Minute, func() error {
-					time.Sleep(time.Second)
-					if got := kubectl(t, args...); !strings.Contains(got, want) {
-						return fmt.Errorf("got %q", got)
-					}
-					return nil
-				})
-				t.Logf("%s after %v", what, took.Round(time.Second))
-			}
-			shows("the pod runs on a new machine", "Running spare-", "get", "pod", "picky", "-o", "jsonpath={.status.phase} {.spec.nodeName}")
-			shows("of the provider's class", row.role, "get", "nodes", "-l", "sort=spare")
-			shows("which it keeps", "picky has no controller", "get", "nodegroup", "spare", "-o", "jsonpath={.status.machines[0].message}")
+			kubectlShows(t, "the pod runs on a new machine", "Running spare-", "get", "pod", "picky", "-o", "jsonpath={.status.phase} {.spec.nodeName}")
+			kubectlShows(t, "of the provider's class", row.role, "get", "nodes", "-l", "sort=spare")
+			kubectlShows(t, "which it keeps", "picky has no controller", "get", "nodegroup", "spare", "-o", "jsonpath={.status.machines[0].message}")
 			kubectl(t, "annotate", "pod", "picky", "cluster-autoscaler.kubernetes.io/safe-to-evict=true")
-			shows("also if it may be evicted", "would fit on no other node", "get", "nodegroup", "spare", "-o", "jsonpath={.status.machines[0].message}")
+			kubectlShows(t, "also if it may be evicted", "would fit on no other node", "get", "nodegroup", "spare", "-o", "jsonpath={.status.machines[0].message}")
 			kubectl(t, "delete", "pod", "picky")
-			shows("the machine is gone", "[]", "get", "nodegroup", "spare", "-o", "jsonpath=[{.status.machines}]")
+			kubectlShows(t, "the machine is gone", "[]", "get", "nodegroup", "spare", "-o", "jsonpath=[{.status.machines}]")
 			if left := kubectl(t, "get", "nodes,peers", "-o", "name"); strings.Contains(left, "spare") {
 				t.Errorf("left in the mesh: %s", left)
 			}

@@ -144,7 +144,7 @@ func (m *machine) run(script string) string {
 	return out
 }
 
-// await runs a script until it succeeds.
+// await runs a script, once a second, until it succeeds: the machine sends no events.
 func (m *machine) await(script string) {
 	m.t.Helper()
 	for end := time.Now().Add(4 * time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
