@@ -27,6 +27,7 @@ include mk/storage.mk
 include mk/dra.mk
 include mk/autoscaling.mk
 include mk/gateway.mk
+include mk/clusterset.mk
 include mk/flannel.mk
 include mk/dashboard.mk
 include mk/release.mk
@@ -72,7 +73,7 @@ chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED
 	$(AS_BUILT) $(GO) run ./tests/chaos -minutes $(or $(MINUTES),30) $(if $(SEED),-seed $(SEED))
 
 # On two cores they take some five hours; docs/conformance.md has the last run of each.
-PARTS ?= test-vm clients ecosystem gateway flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
+PARTS ?= test-vm clients ecosystem gateway clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
 	conformance-dra chaos browser browser-large test-packages nightly-tests
 
 nightly: ## what is too long for CI: run it before a release; a part that fails stops no other [PARTS=...]

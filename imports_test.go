@@ -39,10 +39,11 @@ var allowed = map[string][]string{
 	"dashboard":   {"api"},
 	"cloud":       {"api"},
 	"manifests":   {"api"},
+	"clusterset":  {"api", "network"},
 	"daemon": {
 		"api", "identity", "link", "network", "guard", "raftstore", "gossip", "apiserver", "logs",
 		"sched", "controllers", "engine", "kubelet", "proxy", "policy", "ingress", "dnsaddon", "localdisk", "upgrade", "backup",
-		"monitor", "dashboard", "cloud", "manifests",
+		"monitor", "dashboard", "cloud", "manifests", "clusterset",
 	},
 	"lab":      {"api"},
 	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "backup", "daemon", "upgrade", "dashboard", "cloud"}, // daemon: only its Config, which the flags fill; cloud: the lab is served as one
@@ -55,7 +56,7 @@ var allowed = map[string][]string{
 var pure = map[string]bool{
 	"api/dra": true, "api/fencing": true, "api/fencing/rule": true, "gossip/view": true, "ingress/gateway": true, "ingress/route": true, "kubelet/admission": true, "kubelet/allocation": true, "kubelet/hostport": true, "kubelet/lifecycle": true,
 	"kubelet/nodestatus": true, "kubelet/pressure": true, "kubelet/topology": true, "policy/render": true, "proxy/owner": true, "proxy/render": true, "raftstore/decide": true, "raftstore/fsm": true,
-	"sched/decide": true, "api/vertical": true, "controllers/nodegroup/plan": true,
+	"sched/decide": true, "clusterset/merge": true, "api/vertical": true, "controllers/nodegroup/plan": true,
 }
 
 var impure = []string{"net", "os", "os/exec", "log/slog"}

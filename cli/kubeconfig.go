@@ -41,6 +41,7 @@ type userAccess struct {
 	name   string
 	groups []string
 	ttl    lifetime
+	linked bool // the kubeconfig has linked clusters too
 }
 
 func newKubeconfig(c Config) *cobra.Command {
@@ -52,6 +53,7 @@ func newKubeconfig(c Config) *cobra.Command {
 			"when one is away, take another (--context NAME). If the API has a virtual address (skein setting list), the context vip is the current one.\n\n" +
 			"With --user it is for that user, by a new key that nobody else has. The user may do nothing until roles are bound to " +
 			"the name or to a group, as the examples do; unbind them to end it, for a certificate cannot be taken back.\n\n" +
+			"With --linked it has a context for each linked cluster too, of that cluster's name. There the user is link:THIS-CLUSTER:USER, and may do what its administrator binds to that name.\n\n" +
 			"Without --user it has the credentials that are used here. On a peer those are the administrator's: whoever has them may do everything.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -66,19 +68,20 @@ func newKubeconfig(c Config) *cobra.Command {
 				return err
 			}
 			if user.name == "" {
-				return c.printOwnKubeconfig(cmd.Context(), cfg)
+				return c.printOwnKubeconfig(cmd.Context(), cfg, user)
 			}
 			return c.printUserKubeconfig(cmd.Context(), cfg, user)
 		},
 	}
 	cmd.Flags().StringVar(&user.name, "user", "", "name of the user it is for, to which roles are bound")
 	cmd.Flags().StringSliceVar(&user.groups, "group", nil, "groups the user is in")
+	cmd.Flags().BoolVar(&user.linked, "linked", false, "add a context for each linked cluster; their links must have been made with --users")
 	cmd.Flags().Var(&user.ttl, "ttl", "how long the user's certificate is good for")
 	return cmd
 }
 
 // printOwnKubeconfig prints a kubeconfig with the credentials that this command uses.
-func (c Config) printOwnKubeconfig(ctx context.Context, cfg *rest.Config) error {
+func (c Config) printOwnKubeconfig(ctx context.Context, cfg *rest.Config, user userAccess) error {
 	own := rest.CopyConfig(cfg)
 	if err := rest.LoadTLSFiles(own); err != nil {
 		return fmt.Errorf("kubeconfig: %w", err)
@@ -86,7 +89,8 @@ func (c Config) printOwnKubeconfig(ctx context.Context, cfg *rest.Config) error 
 	if len(own.CertData) == 0 || len(own.KeyData) == 0 {
 		return hint.Add(errors.New("kubeconfig: the credentials in use are not a client certificate that could be copied"), "--user makes one")
 	}
-	return c.printKubeconfig(ctx, cfg, "admin", identity.Pair{Chain: own.CertData, Key: own.KeyData})
+	user.name = "admin"
+	return c.printKubeconfig(ctx, cfg, user, identity.Pair{Chain: own.CertData, Key: own.KeyData})
 }
 
 // printUserKubeconfig has the mesh sign a certificate for the user. The key is made
@@ -100,7 +104,7 @@ func (c Config) printUserKubeconfig(ctx context.Context, cfg *rest.Config, user 
 	if err != nil {
 		return fmt.Errorf("certificate for %s: %w", user.name, c.target.explainError(err))
 	}
-	if err := c.printKubeconfig(ctx, cfg, user.name, pair); err != nil {
+	if err := c.printKubeconfig(ctx, cfg, user, pair); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(c.Streams.ErrOut, "made a certificate for the user %s, good for %s, in %s\n"+
@@ -153,12 +157,12 @@ func requestCertificate(ctx context.Context, client kubernetes.Interface, user u
 
 // printKubeconfig prints a kubeconfig with a context for each peer. The current context
 // is that of the virtual address, or else of a peer that answers now.
-func (c Config) printKubeconfig(ctx context.Context, cfg *rest.Config, user string, client identity.Pair) error {
+func (c Config) printKubeconfig(ctx context.Context, cfg *rest.Config, user userAccess, client identity.Pair) error {
 	known := rest.CopyConfig(cfg)
 	if err := rest.LoadTLSFiles(known); err != nil {
 		return fmt.Errorf("kubeconfig: %w", err)
 	}
-	out := identity.Kubeconfig{CA: known.CAData, User: user, Client: client}
+	out := identity.Kubeconfig{CA: known.CAData, User: user.name, Client: client}
 	var peers v1alpha1.PeerList
 	if err := c.askMesh(ctx, meshRequest{verb: "GET", path: "/apis/" + v1alpha1.SchemeGroupVersion.String() + "/peers", what: "list peers"}, &peers); err != nil {
 		return err
@@ -187,6 +191,11 @@ func (c Config) printKubeconfig(ctx context.Context, cfg *rest.Config, user stri
 	full, err := out.Config()
 	if err != nil {
 		return err
+	}
+	if user.linked {
+		if err := c.addLinkedContexts(ctx, full, mesh, user); err != nil {
+			return err
+		}
 	}
 	text, err := clientcmd.Write(*full)
 	if err != nil {

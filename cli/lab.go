@@ -69,6 +69,8 @@ func newLab(c Config) *cobra.Command {
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Resume(cmd.Context(), args[0]) }),
 		labVerb(c, f, "move PEER...", "Give peers other addresses, as new leases do", cobra.MinimumNArgs(1),
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Move(cmd.Context(), args...) }),
+		labVerb(c, f, "connect DIR", "Let the machines of this lab and of the one in DIR reach each other", cobra.ExactArgs(1),
+			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Connect(cmd.Context(), args[0]) }),
 		labVerb(c, f, "heal", "Undo all cuts, and let all peers be heard", cobra.NoArgs,
 			func(cmd *cobra.Command, l *lab.Lab, _ []string) error { return l.Heal(cmd.Context()) }),
 	)
@@ -127,6 +129,7 @@ func newLabUp(c Config, f *labFlags) *cobra.Command {
 	cmd.Flags().StringVar((*string)(&m.Network.IPFamily), "ip-family", "", "addresses of a new lab's machines, pods and Services: ipv4 (default), ipv6 or dual")
 	cmd.Flags().StringVar(&m.Network.Overlay, "overlay", "", "the peers' --overlay in a new lab (default auto)")
 	cmd.Flags().BoolVar(&m.Network.Cloud, "cloud", false, "a new lab is its peers' cloud provider, with routes to pods and load balancers")
+	cmd.Flags().IntVar(&m.Network.Number, "number", 0, "a new lab's machines have 198.18.NUMBER.0/24 and its pods 10.(244+NUMBER).0.0/16, so that it can be connected to another")
 	cmd.Flags().StringToStringVar(&m.Settings, "set", nil, "flags of skein up for the machines that are added, as proxy-mode=ipvs,monitoring=false")
 	cmd.Flags().StringVar(&images, "images", "", "directory whose .tar files are imported as images on every peer")
 	cmd.Flags().BoolVar(&m.Internet, "internet", false, "let the peers pull images from wherever this machine can; pods have no way out all the same")

@@ -83,6 +83,14 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 			return err
 		}
 	}
+	if len(m.Links) > 0 {
+		links := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+		_, _ = fmt.Fprintln(links) // Flush tells of errors
+		printLinks(links, status.Links{Name: m.Name, Links: m.Links}, now)
+		if err := links.Flush(); err != nil {
+			return err
+		}
+	}
 	if err := printTroubles(w, m.Machines()); err != nil || m.Backups == nil || m.Backups.Problem == "" {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/tools/cache"
 
+	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/metrics"
@@ -63,6 +64,8 @@ type Config struct {
 	Definitions cache.SharedIndexInformer
 	// NodeGroups configures the cluster autoscaler; nil: there is none.
 	NodeGroups *nodegroup.Config
+	// Spreader tells this cluster's share of Deployments that name several; nil: all of them.
+	Spreader clusterset.Spreader
 	// RootCA has the authorities published as kube-root-ca.crt in every
 	// namespace; nil: not published.
 	RootCA *trust.Bundle

@@ -91,7 +91,7 @@ func (c *Config) listMakers() []maker {
 	o := c.Options
 	all := []maker{
 		{name: "replicaset-controller", account: "replicaset-controller", make: adaptKitConstructor(replicaset.New)},
-		{name: "deployment-controller", account: "deployment-controller", make: adaptKitConstructor(deployment.New)},
+		{name: "deployment-controller", account: "deployment-controller", make: adaptOptionConstructor(deployment.New, c.Spreader)},
 		{name: "endpointslice-controller", account: "endpointslice-controller", make: adaptOptionConstructor(endpointslice.New, o.endpointsPerSlice)},
 		{name: "endpoints-controller", account: "endpoint-controller", make: adaptKitConstructor(endpoints.New)},
 		{name: "serviceaccount-controller", account: "service-account-controller", make: adaptKitConstructor(serviceaccount.New)},

@@ -204,17 +204,22 @@ func (f *fullPeers) dialPresence(ctx context.Context, p *fullPeer) (net.Conn, er
 	f.mu.Lock()
 	address := p.Address
 	f.mu.Unlock()
+	return f.dialUpgraded(ctx, address, identity.WorkerPath, presence.Protocol)
+}
+
+// dialUpgraded asks the full peer at the address to upgrade a request for path to a connection of the protocol.
+func (f *fullPeers) dialUpgraded(ctx context.Context, address, path, protocol string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, presence.Silence)
 	defer cancel()
 	conn, err := f.dialAddress(ctx, address)
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", p.Name, err)
+		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
-	if err := askUpgrade(ctx, conn, address); err != nil {
+	if err := askUpgrade(ctx, conn, "https://"+address+path, protocol); err != nil {
 		_ = conn.Close()
-		return nil, fmt.Errorf("connect to %s: %w", p.Name, err)
+		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
 	return conn, nil
 }
@@ -228,18 +233,22 @@ func (f *fullPeers) dialAddress(ctx context.Context, address string) (net.Conn, 
 
 // dialByName connects to the full peer of that name.
 func (f *fullPeers) dialByName(ctx context.Context, name string) (net.Conn, error) {
-	f.mu.Lock()
-	address := ""
-	for _, p := range f.all {
-		if string(p.Name) == name {
-			address = p.Address
-		}
-	}
-	f.mu.Unlock()
-	if address == "" {
-		return nil, fmt.Errorf("find peer %s: %w", name, errUnknownPeer)
+	address, err := f.findAddress(name)
+	if err != nil {
+		return nil, err
 	}
 	return f.dialAddress(ctx, address)
+}
+
+func (f *fullPeers) findAddress(name string) (string, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, p := range f.all {
+		if string(p.Name) == name {
+			return p.Address, nil
+		}
+	}
+	return "", fmt.Errorf("find peer %s: %w", name, errUnknownPeer)
 }
 
 // listAnswering returns the names of the full peers that answer.
@@ -257,13 +266,13 @@ func (f *fullPeers) listAnswering() []string {
 
 // askUpgrade returns nil if the server has switched protocols. It reads no byte beyond its
 // reply.
-func askUpgrade(ctx context.Context, conn net.Conn, address string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+address+identity.WorkerPath, nil)
+func askUpgrade(ctx context.Context, conn net.Conn, url, protocol string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return fmt.Errorf("make request: %w", err)
 	}
 	req.Header.Set("Connection", "Upgrade")
-	req.Header.Set("Upgrade", presence.Protocol)
+	req.Header.Set("Upgrade", protocol)
 	if err := req.Write(conn); err != nil {
 		return fmt.Errorf("send request: %w", err)
 	}

@@ -14,7 +14,7 @@ import (
 
 // servedProtocols returns the peer protocols of the one port.
 func (p *peer) servedProtocols() []link.Protocol {
-	all := []link.Protocol{link.Raft, link.Peer, link.Gossip, link.Program, link.Lease, link.Keys, link.Witness}
+	all := []link.Protocol{link.Raft, link.Peer, link.Gossip, link.Program, link.Lease, link.Keys, link.Witness, link.Relay}
 	if !p.APIOnly() {
 		all = append(all, link.Images)
 	}

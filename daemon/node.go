@@ -22,6 +22,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/apiserver"
+	"skein.dev/skein/clusterset"
 	"skein.dev/skein/dnsaddon"
 	"skein.dev/skein/engine"
 	"skein.dev/skein/ingress"
@@ -65,6 +66,7 @@ type node struct {
 	exchange *engine.Exchange // of images, with other peers; nil: there is none
 	network  *network.Network
 	uplink   ownUplink
+	router   *clusterset.Router // to linked meshes
 	proxy    *proxy.Proxy
 	policies *policy.Enforcer
 	ingress  *ingress.Server // nil: not on this machine

@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
+	clustersetapi "skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/logsearch"
@@ -30,10 +31,12 @@ import (
 	"skein.dev/skein/api/rotation"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/api/status"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/kinds"
 	"skein.dev/skein/backup"
 	"skein.dev/skein/cloud"
+	"skein.dev/skein/clusterset"
 	"skein.dev/skein/controllers"
 	"skein.dev/skein/dashboard"
 	"skein.dev/skein/gossip"
@@ -86,6 +89,8 @@ type peer struct {
 	sched           *sched.Scheduler
 	control         *controllers.Controllers
 	cloud           *cloud.Controllers   // nil: there is no provider, or an external one
+	linked          *clusterset.Links    // to other meshes
+	importer        *clusterset.Importer // of their Services and Deployments
 	announcer       *announce.Announcer  // of addresses of pools and of the API
 	suspicions      *announce.Suspicions // the ingress's view of the peers
 	schedMetrics    *metrics.Common      // of the scheduler's process and requests
@@ -103,7 +108,7 @@ type peer struct {
 // from membership on is a client of the API. What was opened is closed if a step fails.
 func (p *peer) makeParts(ctx context.Context) error {
 	for _, step := range []func(context.Context) error{
-		p.openPort, p.openStore, p.makeGossip, p.makeAPI, p.makeMembership, p.makeLogSearcher, p.makeOwnNode, p.makeAnnouncer, p.makeRoles, p.makeMonitor, p.makeBackups,
+		p.openPort, p.openStore, p.makeGossip, p.makeAPI, p.makeMembership, p.makeClusterset, p.makeLogSearcher, p.makeOwnNode, p.makeAnnouncer, p.makeRoles, p.makeMonitor, p.makeBackups,
 	} {
 		if err := step(ctx); err != nil {
 			p.close(ctx)
@@ -155,6 +160,9 @@ func (p *peer) openPort(ctx context.Context) error {
 	p.clients = link.NewAPIClients()
 	port, err := link.Open(ctx, link.Config{
 		Address: address, Credentials: p.linkCredentials(), Protocols: p.servedProtocols(), Clients: p.clients, Log: p.log.With("component", "link"),
+		Foreign: map[string]func(context.Context, net.Conn) error{
+			clusterset.Protocol: func(ctx context.Context, c net.Conn) error { return p.linked.Admit(ctx, c) },
+		},
 	})
 	if errors.Is(err, link.ErrPortInUse) {
 		return &configError{hint.Add(err, "stop what uses it")}
@@ -244,7 +252,7 @@ func (p *peer) makeAPI(context.Context) error {
 	st := &statusServer{
 		self: p.record.Name, cluster: p.keyring.Load().Cluster.ID, store: p.store, pool: p.pool, certs: p.certs,
 		records: p.membership.addressesByName, apiOnly: p.membership.apiOnly, troubles: p.troubles, backups: p.schedule, log: log, fencingTime: p.FencingTime,
-		witnesses: p.witnesses.describeWitnesses, port: p.Port,
+		witnesses: p.witnesses.describeWitnesses, port: p.Port, links: func() status.Links { return p.linked.Describe() },
 	}
 	p.history = p.newHistoryMesh()
 	p.ingressMetrics = ingress.NewMetrics()
@@ -266,7 +274,7 @@ func (p *peer) makeAPI(context.Context) error {
 			TLS: p.asClient(identity.UseKubeletClient), CA: p.keyring.trusted[identity.Serving], Port: int32(p.NodePort),
 		},
 		Handlers:      append(promQL, p.listHandlers(join, tokens, st, log)...),
-		SealedKeys:    []string{backup.ScheduleKey},
+		SealedKeys:    []string{backup.ScheduleKey, clusterset.RecordKey},
 		QueryMetrics:  queryMetrics,
 		EnablePlugins: p.API.EnablePlugins, DisablePlugins: p.API.DisablePlugins, CheckSchedulerConfig: checkSchedulerConfig,
 		AdmissionFile: p.API.AdmissionFile, EncryptionFile: p.API.EncryptionFile, Audit: p.API.Audit, AuditCopy: p.openAuditCopy(),
@@ -296,6 +304,7 @@ func (p *peer) makeAPI(context.Context) error {
 
 // listHandlers returns the mesh's own paths of the API.
 func (p *peer) listHandlers(join *joinServer, tokens *joinTokens, st *statusServer, log *slog.Logger) []apiserver.Handler {
+	links := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.linked.ServeHTTP(w, r) }) // made after the API
 	return []apiserver.Handler{
 		// A joiner has no certificate yet, only a token, which its handler checks.
 		{Path: identity.JoinPath, Handler: join, Open: true},
@@ -304,6 +313,9 @@ func (p *peer) listHandlers(join *joinServer, tokens *joinTokens, st *statusServ
 		{Path: identity.WorkerPath, Handler: p.workers, Open: true}, // its certificate may have expired
 		{Path: workerPodsPath, Handler: http.HandlerFunc(p.workers.servePods), Open: true},
 		{Path: workerImagesPath + "/", Handler: http.HandlerFunc(p.workers.serveImages), Open: true},
+		{Path: workerRelayPath, Handler: http.HandlerFunc(p.serveWorkerRelay), Open: true},
+		{Path: clustersetapi.Path, Handler: links},
+		{Path: clustersetapi.Path + "/", Handler: links},
 		{Path: identity.TokensPath, Handler: tokens},
 		{Path: setting.Path, Handler: settingServer{p.store, p.checkVIPIsFree}},
 		{Path: readmitPath, Handler: readmitServer{join}},
@@ -414,7 +426,7 @@ func (p *peer) makeControllers(ctx context.Context) error {
 	p.control, err = controllers.New(controllers.Config{
 		Selection: selection, Options: options, ClientCA: p.keyring.signingAuthority(identity.Clients), ServingCA: p.keyring.signingAuthority(identity.Serving),
 		As: kits.accessByUser(ctx), Log: p.log.With("component", "controllers"), Members: p.pool, Monitor: p.api.MetadataInformer, RootCA: p.keyring.trusted[identity.Serving],
-		Losses: losses{p.store}, FencingTime: p.FencingTime, Definitions: p.api.Definitions(), NodeGroups: groups,
+		Losses: losses{p.store}, FencingTime: p.FencingTime, Definitions: p.api.Definitions(), NodeGroups: groups, Spreader: p.importer,
 		Serves: p.api.Serves, MinRevision: p.assignedAt, MintToken: p.api.MintToken,
 	})
 	return err

@@ -34,6 +34,9 @@ func (p *peer) listParts() []Part {
 		{Name: "programs", Run: p.programs.Run},                         // of skein, from other peers
 		{Name: "informers", Run: p.runInformers, Ready: p.waitForNodes}, // all components read from them
 		{Name: "records", Run: p.recordSelf, Restart: true},             // the first peer's own record and ranges
+		{Name: "router", Run: p.router.Run, Restart: true},              // packets for linked meshes; it outlives the parts that send them
+		{Name: "relays", Run: p.serveRelays},                            // other full peers' connections to the router
+		{Name: "links", Run: p.linked.Run, Restart: true},               // the connections to linked meshes
 	}
 	if !p.APIOnly() {
 		parts = append(parts, p.nodeParts()...) // pods, and before them what they ask for at once
@@ -51,6 +54,7 @@ func (p *peer) listParts() []Part {
 	}
 	if p.control != nil {
 		parts = append(parts, Part{Name: "controllers", Run: p.whenAuthorized(p.newRoleRunner(role.Controllers, p.control.Run).Run), Restart: true})
+		parts = append(parts, Part{Name: "importer", Run: p.whenAuthorized(p.newRoleRunner(role.Controllers, p.runImporter).Run), Restart: true})
 	}
 	if p.cloud != nil {
 		parts = append(parts, Part{Name: "cloud", Run: p.whenAuthorized(p.newRoleRunner(role.Controllers, p.runCloud).Run), Restart: true})

@@ -41,6 +41,7 @@ type statusServer struct {
 	certs     *certificates
 	troubles  *troubles
 	backups   *backup.Server
+	links     func() status.Links
 	witnesses func(context.Context, []status.Peer, map[member.ServerID]string) []status.Peer
 	log       *slog.Logger
 
@@ -66,6 +67,8 @@ func (s *statusServer) collectStatus(ctx context.Context) *status.Mesh {
 			Appends: st.Appends, Bytes: st.Bytes, Incarnation: st.Incarnation, Hash: st.Hash, Frozen: st.Frozen,
 		},
 	}
+	links := s.links()
+	m.Name, m.Links = links.Name, links.Links
 	for _, a := range s.store.Assignments() {
 		switch a.Role {
 		case role.Scheduler:

@@ -121,6 +121,9 @@ func (w *worker) makeParts(ctx context.Context) error {
 	if err := w.makeNode(ctx, w.newKits); err != nil {
 		return err
 	}
+	if err := w.makeRouter(ctx); err != nil {
+		return err
+	}
 	return w.makeMonitor(ctx)
 }
 
@@ -138,6 +141,7 @@ func (w *worker) listParts() []Part {
 	parts = append(parts, w.nodeParts()...)
 	parts = append(parts,
 		Part{Name: "monitors", Run: w.watchMonitorDefinitions},                  // whether their kinds exist
+		Part{Name: "router", Run: w.router.Run, Restart: true},                  // packets for linked meshes
 		Part{Name: "uplink", Run: w.sayUplink},                                  // for the pod networks of the others
 		Part{Name: "ease", Run: keepHeapSmall(w.log, func() {}), Restart: true}, // after the start: what that took goes back to the system
 		Part{Name: "goodbye", Run: w.sayGoodbye},                                // while the full peers can still hear it

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
+	"net"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -171,16 +172,23 @@ func (s *workerServer) connectWorker(w http.ResponseWriter, r *http.Request, wor
 		s.writeReply(w, r, nil, &refusal{code: http.StatusServiceUnavailable, message: "this peer does not know yet whether its data are current", hint: "ask another peer"})
 		return
 	}
+	if conn := s.upgradeRequest(w, r, presence.Protocol); conn != nil {
+		s.runSession(r.Context(), presence.NewSession(conn, maxHello), worker, chooseWorkerAddress(worker, r.RemoteAddr))
+	}
+}
+
+// upgradeRequest switches the request's connection to the protocol; nil if it cannot.
+func (s *workerServer) upgradeRequest(w http.ResponseWriter, r *http.Request, protocol string) net.Conn {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		s.writeReply(w, r, nil, &refusal{code: http.StatusBadRequest, message: "the connection must be HTTP/1.1: " + err.Error()})
-		return
+		return nil
 	}
-	if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", presence.Protocol); err != nil {
+	if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", protocol); err != nil {
 		_ = conn.Close()
-		return
+		return nil
 	}
-	s.runSession(r.Context(), presence.NewSession(conn, maxHello), worker, chooseWorkerAddress(worker, r.RemoteAddr))
+	return conn
 }
 
 // maxHello bounds what a worker may say at a time.

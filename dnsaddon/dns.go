@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/tools/cache"
 
+	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member"
 )
@@ -92,6 +93,7 @@ func New(c Config) (*DNS, error) {
 	x := newIndex()
 	d.resolver = &resolver{
 		zone:    &zone{domain: c.Domain, ttl: c.TTL, servers: c.Addresses, index: x},
+		imports: &zone{domain: clusterset.Domain, ttl: c.TTL, servers: c.Addresses, index: newIndex()},
 		forward: newForwarder(c.CacheEntries),
 	}
 	d.resolver.forward.counts = d.counts
@@ -103,7 +105,7 @@ func New(c Config) (*DNS, error) {
 		d.resolver.path = c.ResolvConf
 	}
 	var err error
-	if d.feeder, err = newFeeder(c, x, d.resolver.applyCorefile); err != nil {
+	if d.feeder, err = newFeeder(c, x, d.resolver.imports.index, d.resolver.applyCorefile); err != nil {
 		return nil, err
 	}
 	return d, nil

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/events"
 
+	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member"
 )
@@ -40,6 +41,8 @@ type indexFeeder struct {
 	peer          member.Name
 	view          member.View
 	index         *index
+	imports       *index            // of clusterset.local
+	importNames   map[string]string // by the key of the derived Service
 	services      corelisters.ServiceLister
 	pods          corelisters.PodLister
 	configs       corelisters.ConfigMapLister
@@ -53,13 +56,13 @@ type indexFeeder struct {
 	log           *slog.Logger
 }
 
-func newFeeder(c Config, x *index, follow func(*corefile)) (*indexFeeder, error) {
+func newFeeder(c Config, x, imports *index, follow func(*corefile)) (*indexFeeder, error) {
 	svc := c.Kit.Informers.Core().V1().Services()
 	pods := c.Kit.Informers.Core().V1().Pods()
 	configs := c.Kit.Informers.Core().V1().ConfigMaps()
 	eps := c.Kit.Informers.Discovery().V1().EndpointSlices().Informer()
 	f := &indexFeeder{
-		peer: c.Kit.Peer, view: c.View, index: x,
+		peer: c.Kit.Peer, view: c.View, index: x, imports: imports, importNames: map[string]string{},
 		services: svc.Lister(), pods: pods.Lister(), slices: eps.GetIndexer(),
 		configs: configs.Lister(), applyCorefile: follow, recorder: c.Kit.Recorder,
 		speaker: component.Speaker{Self: c.Kit.Peer, View: c.View, Nodes: c.Kit.Informers.Core().V1().Nodes().Lister()},
@@ -217,6 +220,10 @@ func (f *indexFeeder) updateService(key string, dead map[member.Name]bool) error
 	namespace, name, _ := strings.Cut(key, "/")
 	at := strings.ToLower(name + "." + namespace)
 	svc, err := f.services.Services(namespace).Get(name)
+	if was, ok := f.importNames[key]; ok && (err != nil || clusterset.FindImport(svc) == "") {
+		f.imports.setService(was+"."+namespace, namespace, nil)
+		delete(f.importNames, key)
+	}
 	if apierrors.IsNotFound(err) {
 		f.index.setService(at, strings.ToLower(namespace), nil)
 		return nil
@@ -227,6 +234,12 @@ func (f *indexFeeder) updateService(key string, dead map[member.Name]bool) error
 	eps, err := component.Slices(f.slices, key)
 	if err != nil {
 		return err
+	}
+	if imported := clusterset.FindImport(svc); imported != "" {
+		f.importNames[key] = imported
+		f.imports.setService(imported+"."+namespace, namespace, buildImportRecords(imported, svc, eps, dead))
+		f.index.setService(at, namespace, nil)
+		return nil
 	}
 	f.index.setService(at, strings.ToLower(namespace), buildRecords(svc, eps, dead))
 	return nil

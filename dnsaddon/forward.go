@@ -1,6 +1,7 @@
 package dnsaddon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -132,6 +133,11 @@ func (f *forwarder) cachedAnswer(q question) *dns.Msg {
 
 // upstreamsOf returns the resolvers for a name.
 func (f *forwarder) upstreamsOf(name string) *upstreamServers {
+	return cmp.Or(f.findStub(name), f.servers.Load())
+}
+
+// findStub returns the resolvers of the stub domain that has the name, nil if none has.
+func (f *forwarder) findStub(name string) *upstreamServers {
 	if stubs := f.stubs.Load(); stubs != nil {
 		for _, s := range *stubs {
 			if isSubdomain(name, s.domain) {
@@ -139,7 +145,7 @@ func (f *forwarder) upstreamsOf(name string) *upstreamServers {
 			}
 		}
 	}
-	return f.servers.Load()
+	return nil
 }
 
 // isSubdomain reports whether a name is the domain or below it.

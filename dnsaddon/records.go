@@ -8,6 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"k8s.io/utils/ptr"
+	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 	"skein.dev/skein/api/addresspool"
 	"skein.dev/skein/api/member"
 )
@@ -40,6 +42,29 @@ func buildRecords(svc *corev1.Service, eps []*discoveryv1.EndpointSlice, dead ma
 	e.addrs = slices.Compact(e.addrs)
 	slices.SortFunc(e.ports, comparePorts)
 	e.ports = slices.Compact(e.ports)
+	return e
+}
+
+// buildImportRecords makes the records of a ServiceImport from its derived Service, as the DNS specification of
+// KEP-1645 has them: only the endpoints of a headless one have names, each below that of its cluster.
+func buildImportRecords(name string, derived *corev1.Service, eps []*discoveryv1.EndpointSlice, dead map[member.Name]bool) *serviceRecords {
+	var named []*discoveryv1.EndpointSlice
+	for _, s := range eps {
+		if derived.Spec.ClusterIP != corev1.ClusterIPNone {
+			break
+		}
+		s = s.DeepCopy()
+		for i, e := range s.Endpoints {
+			host := ptr.Deref(e.Hostname, "")
+			if a, err := netip.ParseAddr(strings.Join(e.Addresses[:min(1, len(e.Addresses))], "")); host == "" && err == nil {
+				host = addrLabel(a)
+			}
+			s.Endpoints[i].Hostname = new(host + "." + s.Labels[mcs.LabelSourceCluster])
+		}
+		named = append(named, s)
+	}
+	e := buildRecords(derived, named, dead)
+	e.name = name
 	return e
 }
 

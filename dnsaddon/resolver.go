@@ -24,6 +24,7 @@ const (
 // upstream.
 type resolver struct {
 	zone        *zone
+	imports     *zone // clusterset.local
 	forward     *forwarder
 	indexFilled atomic.Bool // the first pass of the feeder is done
 	corefile    atomic.Pointer[corefile]
@@ -105,6 +106,9 @@ func (r *resolver) answerQuestion(ctx context.Context, m *dns.Msg, dnssec bool, 
 	}
 	if strings.HasSuffix(lower, ".arpa.") && r.indexFilled.Load() {
 		if a, ok := r.zone.answerReverse(q.Name, lower, q.Qtype); ok {
+			return r.fillFromZone(m, a)
+		}
+		if a, ok := r.imports.answerReverse(q.Name, lower, q.Qtype); ok {
 			return r.fillFromZone(m, a)
 		}
 	}
@@ -285,6 +289,10 @@ func (r *resolver) lookupExternal(ctx context.Context, q question, wait bool) (m
 			return m, false
 		}
 	}
+	// Another implementation of multi-cluster services may have a server of its own.
+	if rel, ok := r.imports.relativeName(q.name); ok && r.forward.findStub(q.name) == nil {
+		return r.lookupImport(q, rel), false
+	}
 	if !wait {
 		m = r.forward.cachedAnswer(q)
 		return m, m == nil
@@ -295,6 +303,18 @@ func (r *resolver) lookupExternal(ctx context.Context, q question, wait bool) (m
 		return nil, false
 	}
 	return m, false
+}
+
+// lookupImport returns the answer for a name below clusterset.local, nil if that is not known yet.
+func (r *resolver) lookupImport(q question, rel string) *dns.Msg {
+	if !r.indexFilled.Load() {
+		return nil
+	}
+	m := r.fillFromZone(&dns.Msg{}, r.imports.lookupName(q.name, rel, q.qtype))
+	if len(m.Answer) == 0 {
+		m.Ns = []dns.RR{r.imports.soaRecord()}
+	}
+	return m
 }
 
 // reloadResolvConf reads the resolver configuration again if the last time was a

@@ -167,11 +167,13 @@ func (z *zone) answerServicePort(qname, rest string, e *serviceRecords, qtype ui
 func (z *zone) srvRecords(qname string, e *serviceRecords, match func(port) bool) zoneAnswer {
 	var a zoneAnswer
 	base := e.name + "." + e.namespace + ".svc." + z.domain
-	seen := map[string]bool{}
+	seen, listed := map[string]bool{}, map[port]bool{}
 	for _, p := range e.ports {
-		if !match(p) {
+		record := port{host: p.host, number: p.number} // TCP and UDP may share it, and a set has no record twice (RFC 2181)
+		if !match(p) || listed[record] {
 			continue
 		}
+		listed[record] = true
 		target, addrs := base, e.addrs
 		if p.host != "" {
 			target, addrs = p.host+"."+base, e.hosts[p.host]

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/rand"
 	"crypto/tls"
@@ -86,6 +87,14 @@ func (k *Keyring) IssueClient(user string, groups []string, now time.Time) (Pair
 	return k.signPair(Clients, t, key, now)
 }
 
+// SignClient returns the chain of a certificate for a user in groups who has the key. It is good for ttl, or
+// for as long as others are if that is less.
+func (k *Keyring) SignClient(user string, groups []string, key crypto.PublicKey, now time.Time, ttl time.Duration) ([]byte, error) {
+	t := clientTemplate(user, groups...)
+	t.NotAfter = now.Add(min(ttl, certLife))
+	return k.signChain(Clients, t, key, now)
+}
+
 // Issue makes m's certificate for use, with a new key.
 func (k *Keyring) Issue(use Use, m Machine, now time.Time) (Pair, error) {
 	key, err := newKey()
@@ -128,7 +137,9 @@ func (k *Keyring) signChain(a Authority, t *x509.Certificate, pub any, now time.
 	}
 	t.SerialNumber = serial
 	t.NotBefore = now.Add(-backdate)
-	t.NotAfter = now.Add(certLife)
+	if t.NotAfter.IsZero() {
+		t.NotAfter = now.Add(certLife)
+	}
 	if a == Peers {
 		t.NotAfter = now.Add(peerCertLife)
 	}

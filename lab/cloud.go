@@ -175,7 +175,7 @@ func (c *Cloud) InstanceMetadata(_ context.Context, node *corev1.Node) (*cloudpr
 		return nil, err
 	}
 	m := &cloudprovider.InstanceMetadata{ProviderID: providerIDPrefix + p.Name, InstanceType: "namespace", Region: "lab", Zone: cmp.Or(p.Settings["zone"], "lab-a")}
-	for _, a := range p.IPFamily.machineAddresses(p.Address) {
+	for _, a := range p.machineAddresses(p.Address) {
 		m.NodeAddresses = append(m.NodeAddresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: a.Addr().String()})
 	}
 	m.NodeAddresses = append(m.NodeAddresses, corev1.NodeAddress{Type: corev1.NodeInternalDNS, Address: p.Name + ".lab.internal"})

@@ -42,8 +42,8 @@ func writeConfig(p Peer) error {
 		// The disk is the whole machine's: how full it is is not the lab's concern.
 		"eviction-hard": []string{"memory.available<100Mi"}, "image-gc-high-threshold": 100,
 	}
-	if p.IPFamily != "" {
-		flags["cluster-cidr"], flags["service-cidr"] = p.IPFamily.podRanges(), p.IPFamily.serviceRanges()
+	if p.IPFamily != "" || p.Number != 0 {
+		flags["cluster-cidr"], flags["service-cidr"] = p.podRanges(), p.IPFamily.serviceRanges()
 	}
 	if p.Overlay != "" {
 		flags["overlay"] = p.Overlay

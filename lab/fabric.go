@@ -48,7 +48,7 @@ func ensureFabric(dir string, s *state) error {
 		if err := ensureBridge(h, bridge); err != nil {
 			return err
 		}
-		if err := ensureAddresses(h, bridge, s.IPFamily.hostAddresses(gatewayHost)); err != nil {
+		if err := ensureAddresses(h, bridge, s.hostAddresses(gatewayHost)); err != nil {
 			return err
 		}
 		if err := refuseElsewhere(h, s.IPFamily); err != nil {
@@ -139,7 +139,7 @@ func replaceAddress(dir string, p Peer, old netip.Addr) error {
 		if err != nil {
 			return fmt.Errorf("find %s: %w", peerDevice, err)
 		}
-		for _, a := range p.IPFamily.machineAddresses(old) {
+		for _, a := range p.machineAddresses(old) {
 			if err := h.AddrDel(dev, &netlink.Addr{IPNet: ipNet(a)}); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 				return fmt.Errorf("remove address: %w", err)
 			}
@@ -151,14 +151,14 @@ func replaceAddress(dir string, p Peer, old netip.Addr) error {
 // configurePeerLink sets a peer's addresses and default routes. Without a route the kernel
 // refuses packets to service addresses before any rule can redirect them.
 func configurePeerLink(h *netlink.Handle, p Peer) error {
-	if err := ensureAddresses(h, peerDevice, p.IPFamily.machineAddresses(p.Address)); err != nil {
+	if err := ensureAddresses(h, peerDevice, p.machineAddresses(p.Address)); err != nil {
 		return err
 	}
 	dev, err := h.LinkByName(peerDevice)
 	if err != nil {
 		return fmt.Errorf("find %s: %w", peerDevice, err)
 	}
-	for _, gateway := range p.IPFamily.hostAddresses(gatewayHost) {
+	for _, gateway := range p.hostAddresses(gatewayHost) {
 		if err := h.RouteReplace(&netlink.Route{LinkIndex: dev.Attrs().Index, Gw: gateway.Addr().AsSlice()}); err != nil {
 			return fmt.Errorf("set default route: %w", err)
 		}

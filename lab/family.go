@@ -27,6 +27,8 @@ type Network struct {
 	Overlay string `json:"overlay,omitempty"`
 	// Cloud says that the lab is the peers' cloud provider: see [Cloud].
 	Cloud bool `json:"cloud,omitempty"`
+	// Number is 0 to 9. Labs of different numbers have different addresses for machines and pods: see [Lab.Connect].
+	Number int `json:"number,omitempty"`
 }
 
 // chooseNetwork gives a new lab the network that is wanted. Of one that exists it fails if
@@ -38,6 +40,9 @@ func (s *state) chooseNetwork(want Network) error {
 	}
 	if want.Cloud && !s.Cloud {
 		return hint.Add(errors.New("cloud: the lab was made without"), "`skein lab down` first")
+	}
+	if want.Number != 0 && want.Number != s.Number {
+		return hint.Add(fmt.Errorf("number %d: the lab has %d", want.Number, s.Number), "`skein lab down` first")
 	}
 	for _, setting := range []struct{ name, want, has string }{
 		{"ip-family", string(want.IPFamily), string(cmp.Or(s.IPFamily, IPv4))},
@@ -65,12 +70,12 @@ func (f IPFamily) pickRanges(v4, v6 string) []netip.Prefix {
 
 // fabricPrefixes are of the ranges for benchmarks of network devices (RFC 2544, RFC 5180),
 // which no real network has.
-func (f IPFamily) fabricPrefixes() []netip.Prefix {
-	return f.pickRanges("198.18.0.0/24", "2001:2::/64")
+func (n Network) fabricPrefixes() []netip.Prefix {
+	return n.IPFamily.pickRanges(fmt.Sprintf("198.18.%d.0/24", n.Number), fmt.Sprintf("2001:2:0:%d::/64", n.Number))
 }
 
-func (f IPFamily) podRanges() []netip.Prefix {
-	return f.pickRanges("10.244.0.0/16", "fd00:10:244::/56")
+func (n Network) podRanges() []netip.Prefix {
+	return n.IPFamily.pickRanges(fmt.Sprintf("10.%d.0.0/16", 244+n.Number), fmt.Sprintf("fd00:10:%d::/56", 244+n.Number))
 }
 
 func (f IPFamily) serviceRanges() []netip.Prefix {
@@ -82,8 +87,8 @@ const gatewayHost = 1
 
 // hostAddresses returns the addresses in the fabric that end with this byte, with their
 // prefix lengths. Peers go by the first.
-func (f IPFamily) hostAddresses(host byte) []netip.Prefix {
-	all := f.fabricPrefixes()
+func (n Network) hostAddresses(host byte) []netip.Prefix {
+	all := n.fabricPrefixes()
 	for i, p := range all {
 		raw := p.Addr().AsSlice()
 		raw[len(raw)-1] = host
@@ -93,9 +98,9 @@ func (f IPFamily) hostAddresses(host byte) []netip.Prefix {
 	return all
 }
 
-func (f IPFamily) peerAddress(i int) netip.Addr { return f.hostAddresses(byte(11 + i))[0].Addr() }
+func (n Network) peerAddress(i int) netip.Addr { return n.hostAddresses(byte(11 + i))[0].Addr() }
 
 // machineAddresses returns all addresses of the machine that goes by first.
-func (f IPFamily) machineAddresses(first netip.Addr) []netip.Prefix {
-	return f.hostAddresses(first.As16()[15])
+func (n Network) machineAddresses(first netip.Addr) []netip.Prefix {
+	return n.hostAddresses(first.As16()[15])
 }

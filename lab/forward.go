@@ -131,7 +131,7 @@ func Forward(ctx context.Context, dir string) error {
 		}
 	}
 	if s.Outside {
-		ln, err := listenOutside(ctx, dir, s.IPFamily)
+		ln, err := listenOutside(ctx, dir, s.Network)
 		if err != nil {
 			return err
 		}

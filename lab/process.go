@@ -46,7 +46,7 @@ func startProcess(ctx context.Context, dir string, p Peer, argv []string, io std
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Dir = io.in, io.out, io.err, io.dir
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+p.Kubeconfig(), ConfigEnv+"="+p.ConfigFile())
 	if p.Outside {
-		cmd.Env = append(cmd.Env, proxyEnv(p.IPFamily)...)
+		cmd.Env = append(cmd.Env, proxyEnv(p.Network)...)
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	err = osthread.Do(func() error {

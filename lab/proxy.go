@@ -27,8 +27,8 @@ import (
 
 const proxyPort = 3128
 
-func proxyAddress(f IPFamily) netip.AddrPort {
-	return netip.AddrPortFrom(f.hostAddresses(gatewayHost)[0].Addr(), proxyPort)
+func proxyAddress(n Network) netip.AddrPort {
+	return netip.AddrPortFrom(n.hostAddresses(gatewayHost)[0].Addr(), proxyPort)
 }
 
 // allowOutside notes that the lab has a proxy. It fails if a peer runs: peers get the
@@ -51,18 +51,18 @@ func allowOutside(s *state) error {
 
 // proxyEnv returns the environment variables that lead a peer's programs to the proxy.
 // Addresses of the mesh itself are excepted.
-func proxyEnv(f IPFamily) []string {
-	at := "http://" + proxyAddress(f).String()
+func proxyEnv(n Network) []string {
+	at := "http://" + proxyAddress(n).String()
 	direct := []string{"127.0.0.0/8", "localhost", ".svc", ".cluster.local"}
-	for _, p := range slices.Concat(f.fabricPrefixes(), f.pickRanges("10.0.0.0/8", "fd00:10::/32")) {
+	for _, p := range slices.Concat(n.fabricPrefixes(), n.IPFamily.pickRanges("10.0.0.0/8", "fd00:10::/32")) {
 		direct = append(direct, p.String())
 	}
 	return []string{"HTTP_PROXY=" + at, "HTTPS_PROXY=" + at, "NO_PROXY=" + strings.Join(direct, ",")}
 }
 
 // listenOutside listens at the proxy's address in the fabric.
-func listenOutside(ctx context.Context, dir string, f IPFamily) (net.Listener, error) {
-	ln, err := listenWithin(ctx, namespacePath(dir, fabricNS), proxyAddress(f).String())
+func listenOutside(ctx context.Context, dir string, n Network) (net.Listener, error) {
+	ln, err := listenWithin(ctx, namespacePath(dir, fabricNS), proxyAddress(n).String())
 	if err != nil {
 		return nil, fmt.Errorf("serve the lab's way out: %w", err)
 	}

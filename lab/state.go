@@ -119,7 +119,7 @@ func (s *state) listFull() []Peer {
 func (s *state) freeAddress() (netip.Addr, error) {
 	for range 240 {
 		s.Moved = s.Moved%140 + 1
-		a := s.IPFamily.peerAddress(maxPeers + s.Moved)
+		a := s.peerAddress(maxPeers + s.Moved)
 		if !slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.Address == a }) {
 			return a, nil
 		}

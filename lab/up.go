@@ -45,6 +45,9 @@ func (l *Lab) Up(ctx context.Context, m Mesh) error {
 	if f := m.Network.IPFamily; !slices.Contains([]IPFamily{"", IPv4, IPv6, DualStack}, f) {
 		return fmt.Errorf("ip-family %q: want %s, %s or %s", f, IPv4, IPv6, DualStack)
 	}
+	if n := m.Network.Number; n < 0 || n > 9 {
+		return fmt.Errorf("number %d: want 0 to 9", n)
+	}
 	return l.withLock(ctx, func() error {
 		s, err := readState(l.cfg.Dir)
 		if errors.Is(err, ErrNoLab) {
@@ -101,7 +104,7 @@ func (l *Lab) planPeers(ctx context.Context, s *state, m Mesh) error {
 		}
 	}
 	for i := 0; full < m.Peers; i++ {
-		added, err := l.planPeer(ctx, s, Peer{Name: "p" + strconv.Itoa(i+1), Address: s.IPFamily.peerAddress(i), Settings: m.Settings}, i+1)
+		added, err := l.planPeer(ctx, s, Peer{Name: "p" + strconv.Itoa(i+1), Address: s.peerAddress(i), Settings: m.Settings}, i+1)
 		if err != nil {
 			return err
 		}

@@ -45,6 +45,8 @@ const (
 	Keys Protocol = "skein-keys/1"
 	// Witness carries the [Tunnels] of a witness. As on Keys, both ends go by the key alone.
 	Witness Protocol = "skein-witness/1"
+	// Relay carries what the mesh's machines exchange with linked meshes (clusterset/tunnel).
+	Relay Protocol = "skein-relay/1"
 
 	prefix = "skein-"
 )

@@ -22,6 +22,10 @@ type Config struct {
 	// Protocols are those that are served here; others of the mesh are
 	// refused. Empty means Raft, Peer and Gossip.
 	Protocols []Protocol
+	// Foreign has protocols with a TLS of their own, by their ALPN names, which begin with "skein-". Each
+	// function does the handshake of one connection, within the bounds of peers' handshakes, and keeps the
+	// connection unless it fails.
+	Foreign map[string]func(context.Context, net.Conn) error
 	// Timeout bounds the greeting of a connection and, again, the handshake
 	// of a peer; 0 means 5 s.
 	Timeout time.Duration
@@ -192,7 +196,11 @@ func (p *Port) routeConn(ctx context.Context, c net.Conn, leave func()) {
 	}
 	leave = p.inHandshake.Enter(c)
 	defer leave()
-	if err := p.servePeer(ctx, replay); err != nil {
+	serve := p.servePeer
+	if foreign := p.cfg.Foreign[offered[0]]; foreign != nil {
+		serve = foreign
+	}
+	if err := serve(ctx, replay); err != nil {
 		_ = c.Close()
 		if ctx.Err() == nil {
 			p.cfg.Log.DebugContext(ctx, "peer link refused", "remote", c.RemoteAddr(), "err", err)

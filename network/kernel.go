@@ -18,6 +18,7 @@ import (
 
 	"skein.dev/skein/network/cni"
 	"skein.dev/skein/network/ns"
+	"skein.dev/skein/network/tun"
 )
 
 // kernel is an open netlink handle in the configured namespace.
@@ -58,7 +59,7 @@ func (k *kernel) close() {
 
 // isOwnLink reports whether an interface is one of Skein's, and so no underlay.
 func isOwnLink(name string) bool {
-	return name == VXLANLink || name == WireGuardLink || name == LocalLink || strings.HasPrefix(name, cni.LinkPrefix)
+	return name == VXLANLink || name == WireGuardLink || name == LocalLink || name == tun.Link || strings.HasPrefix(name, cni.LinkPrefix)
 }
 
 // listUnderlay returns the interfaces that lead to other machines: those that

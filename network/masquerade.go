@@ -13,6 +13,7 @@ import (
 
 	"skein.dev/skein/network/cni"
 	"skein.dev/skein/network/nft"
+	"skein.dev/skein/network/tun"
 	"skein.dev/skein/network/userspace"
 )
 
@@ -142,6 +143,8 @@ func (k *kernel) writeMasquerade(c *nftables.Conn, t *nftables.Table, local []ne
 		&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte(WireGuardLink + "\x00")},
 		&expr.Verdict{Kind: expr.VerdictJump, Chain: redirected.Name},
 	}})
+	toLinked := []expr.Any{&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte(tun.Link + "\x00")}}
+	c.AddRule(&nftables.Rule{Table: t, Chain: leaving, Exprs: append(toLinked, &expr.Verdict{Kind: expr.VerdictReturn})}) // linked meshes know our pods
 	multicast := netip.MustParsePrefix("224.0.0.0/4")
 	if t.Family == nftables.TableFamilyIPv6 {
 		multicast = netip.MustParsePrefix("ff00::/8")
@@ -177,7 +180,7 @@ func matchPrefix(p netip.Prefix, source bool) []expr.Any {
 
 // rulesVersion is raised when the rules for the same prefixes change, so that an
 // upgrade replaces the tables.
-const rulesVersion = "4"
+const rulesVersion = "5"
 
 // tableFingerprint returns the name of the chain that marks a table for these
 // prefixes and this mode of the proxy.

@@ -8,6 +8,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"skein.dev/skein/network/cni"
+	"skein.dev/skein/network/tun"
 	"skein.dev/skein/network/userspace"
 )
 
@@ -52,6 +53,7 @@ func (k *kernel) writePlaintextFilter(c *nftables.Conn, t *nftables.Table, range
 			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte(WireGuardLink + "\x00")},
 			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte("lo\x00")},
 			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte(userspace.Link + "\x00")},
+			&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte(tun.Link + "\x00")},
 			&expr.Verdict{Kind: expr.VerdictDrop},
 		}
 		for _, p := range ranges {

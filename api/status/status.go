@@ -42,6 +42,10 @@ type Mesh struct {
 	VIP *VIP `json:"vip,omitempty"`
 	// Backups is nil if the mesh makes none by itself.
 	Backups *Backups `json:"backups,omitempty"`
+	// Name is the mesh's in its cluster set, and Links are the others there; both are empty if it has no link.
+	// Their troubles do not count for Healthy.
+	Name  string `json:"name,omitempty"`
+	Links []Link `json:"links,omitempty"`
 	// Rotation says how far the replacement of the mesh's keys is while it is under way.
 	Rotation string `json:"rotation,omitempty"`
 	// Store holds figures of the answering peer's log, for benchmarks.

@@ -134,6 +134,7 @@ func componentAccess() (a Access) {
 		newRule("mesh.skein.dev", resourceNames("addresspools"), readVerbs()...))
 	addAutoscalerRoles(role, record)
 	a.addPodGroupRoles(role, record)
+	a.addClustersetRoles(role, record)
 	role("system:skein-announcer", userSubject("system:skein-announcer"),
 		newRule("", resourceNames("services", "nodes"), readVerbs()...),
 		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),

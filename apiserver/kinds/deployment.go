@@ -9,6 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
+	"k8s.io/apimachinery/pkg/util/validation/field"
+	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/apiserver/defaulting"
 	"skein.dev/skein/apiserver/registry"
 	"skein.dev/skein/apiserver/validation"
@@ -37,7 +39,12 @@ func Deployment() registry.Kind {
 			// Annotations count because replica sets copy them.
 			bumpGeneration(&d.ObjectMeta, &old.ObjectMeta, []any{d.Spec, d.Annotations}, []any{old.Spec, old.Annotations})
 		},
-		validate: validation.Deployment, validateUpdate: validation.DeploymentUpdate,
+		validate: func(d *appsv1.Deployment) field.ErrorList {
+			return append(validation.Deployment(d), validateClusters(d, nil)...)
+		},
+		validateUpdate: func(d, old *appsv1.Deployment) field.ErrorList {
+			return append(validation.DeploymentUpdate(d, old), validateClusters(d, old)...)
+		},
 		warn: func(d, old *appsv1.Deployment) []string {
 			if old == nil {
 				return warnTemplateOwner(d.Name, &d.Spec.Template)
@@ -56,6 +63,18 @@ func Deployment() registry.Kind {
 		Set: func(o runtime.Object, replicas int32) { o.(*appsv1.Deployment).Spec.Replicas = &replicas },
 	}
 	return k
+}
+
+// validateClusters checks the annotation that spreads a Deployment over linked meshes, unless old has it so.
+func validateClusters(d, old *appsv1.Deployment) field.ErrorList {
+	text := d.Annotations[clusterset.ClustersAnnotation]
+	if !clusterset.IsSpread(d) || old != nil && clusterset.IsSpread(old) && old.Annotations[clusterset.ClustersAnnotation] == text {
+		return nil
+	}
+	if _, err := clusterset.ParseWeights(text); err != nil {
+		return field.ErrorList{field.Invalid(field.NewPath("metadata", "annotations").Key(clusterset.ClustersAnnotation), text, err.Error())}
+	}
+	return nil
 }
 
 func deploymentRow(d *appsv1.Deployment) []any {

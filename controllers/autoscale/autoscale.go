@@ -22,6 +22,7 @@ import (
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/rest"
 
+	appslisters "k8s.io/client-go/listers/apps/v1"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/run"
 )
@@ -33,6 +34,7 @@ type Controller struct {
 	api         rest.Interface // for scales and metrics
 	autoscalers autoscalinglisters.HorizontalPodAutoscalerLister
 	pods        corelisters.PodLister
+	deployments appslisters.DeploymentLister
 
 	mu     sync.Mutex // guards the field below, and the selectors in it
 	memory map[run.Key]*memory
@@ -50,7 +52,7 @@ func New(kit component.Kit, o Options) (run.Controller, error) {
 	inf := kit.Informers.Autoscaling().V2().HorizontalPodAutoscalers()
 	c := &Controller{
 		kit: kit, options: o, api: kit.Client.CoreV1().RESTClient(), autoscalers: inf.Lister(), pods: kit.Informers.Core().V1().Pods().Lister(),
-		memory: map[run.Key]*memory{},
+		deployments: kit.Informers.Apps().V1().Deployments().Lister(), memory: map[run.Key]*memory{},
 	}
 	return run.Controller{
 		Name: "horizontal-pod-autoscaler-controller",

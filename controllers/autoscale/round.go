@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/util/retry"
 	"k8s.io/utils/ptr"
 
+	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/controllers/scale"
 )
 
@@ -52,6 +53,12 @@ func (r *round) scaleTarget(ctx context.Context) error {
 	}
 	r.setCondition(autoscalingv2.AbleToScale, true, Reason{"SucceededGetScale", "the HPA controller was able to get the target's current scale"})
 	h.Status.CurrentReplicas, h.Status.CurrentMetrics = s.Spec.Replicas, nil
+	if d, err := r.deployments.Deployments(h.Namespace).Get(ref.Name); err == nil && d.UID == s.UID && clusterset.IsSpread(d) {
+		why := Reason{"SpreadOverClusters", "scaling is disabled since the target runs in several clusters, and the HPA sees only the pods of this one"}
+		r.recordWarning(why.Name, why.Message)
+		r.setCondition(autoscalingv2.ScalingActive, false, why)
+		return nil
+	}
 	r.kept.history.Begin(s.Spec.Replicas, r.now)
 	desired, why, ok := r.chooseReplicas(ctx, s)
 	switch {

@@ -21,6 +21,8 @@ import (
 	appslisters "k8s.io/client-go/listers/apps/v1"
 	"k8s.io/client-go/tools/cache"
 
+	"k8s.io/utils/ptr"
+	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/pods"
 	"skein.dev/skein/controllers/run"
@@ -33,13 +35,14 @@ type Controller struct {
 	replicaSets  cache.SharedIndexInformer
 	pods         cache.SharedIndexInformer
 	expectations *run.Expectations
+	spreader     clusterset.Spreader
 }
 
-// New takes its informers from kit.
-func New(kit component.Kit) (run.Controller, error) {
+// New takes its informers from kit. Without a spreader all replicas of every Deployment run in this cluster.
+func New(kit component.Kit, spreader clusterset.Spreader) (run.Controller, error) {
 	apps := kit.Informers.Apps().V1()
 	c := &Controller{
-		kit: kit, deployments: apps.Deployments().Lister(),
+		kit: kit, spreader: spreader, deployments: apps.Deployments().Lister(),
 		replicaSets: apps.ReplicaSets().Informer(),
 		pods:        kit.Informers.Core().V1().Pods().Informer(),
 	}
@@ -48,6 +51,10 @@ func New(kit component.Kit) (run.Controller, error) {
 		if err := run.IndexByOwner(inf); err != nil {
 			return run.Controller{}, err
 		}
+	}
+	var feed func(context.Context, func(run.Key)) error
+	if spreader != nil {
+		feed = spreader.WatchShares
 	}
 	return run.Controller{
 		Name: "deployment-controller",
@@ -59,6 +66,7 @@ func New(kit component.Kit) (run.Controller, error) {
 		Writes:    []string{"replicasets.apps", "deployments.apps", "deployments.apps/status"},
 		Workers:   4,
 		Reconcile: c.reconcile,
+		Feed:      feed,
 		Reset:     c.expectations.Reset,
 	}, nil
 }
@@ -131,7 +139,13 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if err != nil {
 		return 0, err
 	}
-	plan := Decide(d, sets, c.oldPodsRunning(d, sets), time.Now())
+	share, known := clusterset.Share{Replicas: ptr.Deref(d.Spec.Replicas, 1)}, true
+	if c.spreader != nil && clusterset.IsSpread(d) {
+		if share, known = c.spreader.FindShare(d); !known {
+			return time.Second, nil
+		}
+	}
+	plan := Decide(d, share, sets, c.oldPodsRunning(d, sets), time.Now())
 	return plan.After, c.applyPlan(ctx, key, d, plan)
 }
 

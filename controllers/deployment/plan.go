@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/controllers/pods"
 )
 
@@ -21,7 +22,7 @@ import (
 const (
 	RevisionAnnotation = "deployment.kubernetes.io/revision"
 	historyAnnotation  = "deployment.kubernetes.io/revision-history"
-	desiredAnnotation  = "deployment.kubernetes.io/desired-replicas"
+	desiredAnnotation  = pods.DesiredReplicasAnnotation
 	maxAnnotation      = "deployment.kubernetes.io/max-replicas"
 )
 
@@ -44,16 +45,20 @@ type Update struct {
 // rollout holds the state of one call of [Decide]. Its ReplicaSets are copies.
 type rollout struct {
 	deployment *appsv1.Deployment
+	share      clusterset.Share     // of this cluster; all of a deployment that is not spread
 	allSets    []*appsv1.ReplicaSet // oldest first
 	newSet     *appsv1.ReplicaSet   // of the current template; nil: none yet
 	oldSets    []*appsv1.ReplicaSet // all but newSet
 	created    bool                 // newSet does not exist in the API yet
 }
 
-// Decide plans the next step of d. Its arguments stay unchanged. oldRun tells
-// whether pods of an older template still run.
-func Decide(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, oldRun bool, now time.Time) Plan {
+// Decide plans the next step of d. The ReplicaSets are scaled to this cluster's share, and the status is that of
+// all clusters. oldRun tells whether pods of an older template still run. The arguments stay unchanged.
+func Decide(d *appsv1.Deployment, share clusterset.Share, sets []*appsv1.ReplicaSet, oldRun bool, now time.Time) Plan {
 	r := newRollout(d, sets)
+	r.share = share
+	// What has run here goes only when the others have it: a cluster that comes back takes its share pod by pod.
+	r.share.Replicas = max(share.Replicas, min(findScaledSize(sets), r.totalReplicas()-share.Elsewhere.Available))
 	if d.DeletionTimestamp != nil {
 		return Plan{Status: r.computeStatus(nil, now)}
 	}
@@ -90,7 +95,9 @@ func Decide(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, oldRun bool, now ti
 		p.Delete = r.setsBeyondLimit()
 	}
 	p.Status = r.computeStatus(sets, now)
-	p.After = r.updateProgressing(&p.Status, now)
+	if p.After = r.updateProgressing(&p.Status, now); share.Recheck > 0 && (p.After == 0 || share.Recheck < p.After) {
+		p.After = share.Recheck
+	}
 	return p
 }
 

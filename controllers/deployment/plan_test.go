@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"pgregory.net/rapid"
 
+	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/controllers/deployment"
 )
 
@@ -42,7 +43,7 @@ type world struct {
 
 func (w *world) step() deployment.Plan {
 	w.now = w.now.Add(time.Second)
-	p := deployment.Decide(w.d, w.sets, w.oldRun(), w.now)
+	p := deployment.Decide(w.d, clusterset.Share{Replicas: *w.d.Spec.Replicas}, w.sets, w.oldRun(), w.now)
 	for _, u := range p.Updates {
 		for i, s := range w.sets {
 			if s.UID == u.Set.UID {

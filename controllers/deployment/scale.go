@@ -9,19 +9,34 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
+	"skein.dev/skein/controllers/pods"
 )
 
-func (r *rollout) desiredReplicas() int32 {
-	if r.deployment.Spec.Replicas == nil {
-		return 1
+// desiredReplicas returns how many pods are to run in this cluster.
+func (r *rollout) desiredReplicas() int32 { return r.share.Replicas }
+
+// totalReplicas returns how many are to run in all.
+func (r *rollout) totalReplicas() int32 { return ptr.Deref(r.deployment.Spec.Replicas, 1) }
+
+// findScaledSize returns the size for which the running ReplicaSets were last scaled.
+func findScaledSize(sets []*appsv1.ReplicaSet) (size int32) {
+	for _, s := range sets {
+		if replicasOf(s) > 0 {
+			size = max(size, pods.ReadDesiredReplicas(s))
+		}
 	}
-	return *r.deployment.Spec.Replicas
+	return size
 }
 
 // surgeAndUnavailable resolves maxSurge (rounded up) and maxUnavailable
 // (rounded down). If both are zero one pod may be unavailable, or the rollout
 // could never begin (upstream: ResolveFenceposts).
 func (r *rollout) surgeAndUnavailable() (surge, unavailable int32) {
+	return r.resolveFenceposts(r.desiredReplicas())
+}
+
+func (r *rollout) resolveFenceposts(replicas int32) (surge, unavailable int32) {
 	if r.deployment.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType {
 		return 0, 0
 	}
@@ -30,12 +45,12 @@ func (r *rollout) surgeAndUnavailable() (surge, unavailable int32) {
 		u = &appsv1.RollingUpdateDeployment{}
 	}
 	quarter := intstr.FromString("25%")
-	surge = resolveIntOrPercent(intstr.ValueOrDefault(u.MaxSurge, quarter), r.desiredReplicas(), true)
-	unavailable = resolveIntOrPercent(intstr.ValueOrDefault(u.MaxUnavailable, quarter), r.desiredReplicas(), false)
+	surge = resolveIntOrPercent(intstr.ValueOrDefault(u.MaxSurge, quarter), replicas, true)
+	unavailable = resolveIntOrPercent(intstr.ValueOrDefault(u.MaxUnavailable, quarter), replicas, false)
 	if surge == 0 && unavailable == 0 {
 		unavailable = 1
 	}
-	return surge, min(unavailable, r.desiredReplicas())
+	return surge, min(unavailable, replicas)
 }
 
 func resolveIntOrPercent(v *intstr.IntOrString, total int32, up bool) int32 {

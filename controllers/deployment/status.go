@@ -41,11 +41,15 @@ func (r *rollout) computeStatus(observed []*appsv1.ReplicaSet, now time.Time) ap
 	if r.newSet != nil && !r.created {
 		s.UpdatedReplicas = r.newSet.Status.Replicas
 	}
-	_, unavailable := r.surgeAndUnavailable()
+	elsewhere := r.share.Elsewhere
+	s.Replicas, s.UpdatedReplicas = s.Replicas+elsewhere.Replicas, s.UpdatedReplicas+elsewhere.Updated
+	s.ReadyReplicas, s.AvailableReplicas = s.ReadyReplicas+elsewhere.Ready, s.AvailableReplicas+elsewhere.Available
+	s.UnavailableReplicas += elsewhere.Replicas - elsewhere.Available
+	_, unavailable := r.resolveFenceposts(r.totalReplicas())
 	c := appsv1.DeploymentCondition{
 		Type: appsv1.DeploymentAvailable, Status: corev1.ConditionFalse, Reason: reasonBelowMinimum, Message: minimumNo,
 	}
-	if s.AvailableReplicas >= r.desiredReplicas()-unavailable {
+	if s.AvailableReplicas >= r.totalReplicas()-unavailable {
 		c.Status, c.Reason, c.Message = corev1.ConditionTrue, reasonMinimum, minimumYes
 	}
 	setCondition(&s, c, now)
@@ -92,8 +96,8 @@ func (r *rollout) copyReplicaFailure(s *appsv1.DeploymentStatus, observed []*app
 func (r *rollout) isComplete() bool { return r.isCompleteBy(&r.deployment.Status) }
 
 func (r *rollout) isCompleteBy(s *appsv1.DeploymentStatus) bool {
-	return s.UpdatedReplicas == r.desiredReplicas() && s.Replicas == r.desiredReplicas() &&
-		s.AvailableReplicas == r.desiredReplicas() && s.ObservedGeneration >= r.deployment.Generation
+	return s.UpdatedReplicas == r.totalReplicas() && s.Replicas == r.totalReplicas() &&
+		s.AvailableReplicas == r.totalReplicas() && s.ObservedGeneration >= r.deployment.Generation
 }
 
 // updateProgressing updates the Progressing condition and returns the time

@@ -21,6 +21,7 @@ import (
 	corelisters "k8s.io/client-go/listers/core/v1"
 	policylisters "k8s.io/client-go/listers/policy/v1"
 
+	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/pods"
 	"skein.dev/skein/controllers/run"
@@ -158,6 +159,9 @@ func (c *Controller) newScaleReader(namespace string) Scale {
 				d, e := c.deployments.Deployments(namespace).Get(up.Name)
 				if err = e; e == nil {
 					n = d.Spec.Replicas
+				}
+				if err == nil && clusterset.IsSpread(d) { // a budget knows only this cluster's pods
+					n = new(pods.ReadDesiredReplicas(rs))
 				}
 			}
 		case "StatefulSet":

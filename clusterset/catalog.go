@@ -1,0 +1,181 @@
+package clusterset
+
+import (
+	"bufio"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"sync"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/ptr"
+	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
+
+	api "skein.dev/skein/api/clusterset"
+	"skein.dev/skein/api/component"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/clusterset/merge"
+	"skein.dev/skein/clusterset/tunnel"
+)
+
+// item names one thing in a catalog.
+type item struct {
+	Kind kind                 `json:"kind"`
+	Key  types.NamespacedName `json:"key"`
+}
+
+type kind string
+
+const (
+	serviceKind    kind = "Service"
+	deploymentKind kind = "Deployment"
+)
+
+// entry is one message of a catalog: an item as it is now. Without Export and Workload it is gone. Kinds
+// that the reader does not know are ignored.
+type entry struct {
+	item
+	Export   *merge.Export `json:"export,omitempty"`
+	Workload *workload     `json:"workload,omitempty"`
+	// Complete says that the entries so far are the whole catalog, Current that the sender has a quorum. It
+	// ends the stream when that changes.
+	Complete bool `json:"complete,omitempty"`
+	Current  bool `json:"current,omitempty"`
+}
+
+// catalogPause gathers the changes of a burst: an entry has all endpoints of its Service.
+const catalogPause = 50 * time.Millisecond
+
+var errQuorumChanged = errors.New("the peer has lost its quorum, or got it back")
+
+// serveCatalog sends what this mesh offers the linked one, and each change, until the stream ends.
+func (k *Links) serveCatalog(ctx context.Context, to string, stream net.Conn) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stream.Close()
+	defer cancel()
+	running.Go(func() {
+		_, _ = io.Copy(io.Discard, stream) // the reader says nothing more, but that it has gone
+		cancel()
+	})
+	current := k.hasQuorum() // before the objects are read
+	exports := newInformer(k.source.exportsIn(metav1.NamespaceAll), &mcs.ServiceExport{}, func() {})
+	running.Go(func() { exports.RunWithContext(ctx) })
+	dirty, watching := component.NewDirty[item](), &handlers{}
+	defer watching.removeAll()
+	k.source.watchOffers(watching, exports, dirty.Add)
+	if err := watching.waitForSync(ctx); err != nil {
+		return err
+	}
+	out, tick := &catalogWriter{Writer: bufio.NewWriter(stream), sent: map[item][32]byte{}}, time.NewTicker(time.Second)
+	defer tick.Stop()
+	var dead map[string]bool
+	for first := true; k.hasQuorum() == current; first = false {
+		members := k.cfg.View.Changed()
+		if now := listDead(k.cfg.View); !maps.Equal(now, dead) {
+			dead = now
+			for i := range out.sent {
+				dirty.Add(i)
+			}
+		}
+		for i := range dirty.Take() {
+			out.writeChanged(k.buildEntry(i, exports, to, dead))
+		}
+		if first {
+			out.writeEntry(entry{Complete: true, Current: current})
+		}
+		if err := errors.Join(out.Flush(), sleep.For(ctx, catalogPause)); err != nil {
+			return fmt.Errorf("send catalog: %w", err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-dirty.Wake():
+		case <-members:
+		case <-tick.C:
+		}
+	}
+	return errQuorumChanged
+}
+
+// watchOffers has note called with each exported Service and spread Deployment that may have changed.
+func (s *source) watchOffers(h *handlers, exports cache.SharedIndexInformer, note func(item)) {
+	noteService := func(key types.NamespacedName) {
+		if getObject[mcs.ServiceExport](exports, key) != nil {
+			note(item{serviceKind, key})
+		}
+	}
+	noteDeployment := func(d *appsv1.Deployment) {
+		if d != nil && api.IsSpread(d) {
+			note(item{deploymentKind, keyOf(d)})
+		}
+	}
+	h.add(exports, func(o metav1.Object) { note(item{serviceKind, keyOf(o)}) })
+	h.add(s.services, func(o metav1.Object) { noteService(keyOf(o)) })
+	h.add(s.slices, func(o metav1.Object) {
+		noteService(types.NamespacedName{Namespace: o.GetNamespace(), Name: o.GetLabels()[discoveryv1.LabelServiceName]})
+	})
+	h.add(s.deployments, func(o metav1.Object) { noteDeployment(o.(*appsv1.Deployment)) })
+	h.add(s.replicaSets, func(o metav1.Object) {
+		if owner := metav1.GetControllerOfNoCopy(o); owner != nil {
+			noteDeployment(getObject[appsv1.Deployment](s.deployments, types.NamespacedName{Namespace: o.GetNamespace(), Name: owner.Name}))
+		}
+	})
+}
+
+func listDead(v member.View) map[string]bool {
+	dead := map[string]bool{}
+	for _, p := range v.Peers() {
+		if p.State == member.Dead {
+			dead[string(p.Name)] = true
+		}
+	}
+	return dead
+}
+
+// buildEntry returns the entry for the mesh to. Endpoints on dead machines are left out, as this mesh's own
+// proxies do long before the API says so.
+func (k *Links) buildEntry(i item, exports cache.SharedIndexInformer, to string, dead map[string]bool) entry {
+	e := entry{item: i}
+	if i.Kind == deploymentKind {
+		e.Workload = k.source.findWorkload(i.Key, k.record.Load().Name, to)
+	} else if export := k.source.findExport(exports, i.Key); export != nil {
+		e.Export = new(export.KeepEndpoints(func(endpoint *discoveryv1.Endpoint) bool {
+			endpoint.TargetRef = nil
+			return !dead[ptr.Deref(endpoint.NodeName, "")]
+		}))
+	}
+	return e
+}
+
+// catalogWriter writes entries. An error stays, and Flush returns it.
+type catalogWriter struct {
+	*bufio.Writer
+	sent map[item][32]byte // hashes
+}
+
+func (w *catalogWriter) writeEntry(e any) { _ = tunnel.WriteMessage(w, e) }
+
+// writeChanged writes e unless the reader has it so. Of a thing that it never had it hears not even the name.
+func (w *catalogWriter) writeChanged(e entry) {
+	raw, _ := json.Marshal(e) // it has no value that JSON cannot have
+	sum, isGone := sha256.Sum256(raw), e.Export == nil && e.Workload == nil
+	if was, had := w.sent[e.item]; was == sum || isGone && !had {
+		return
+	}
+	w.writeEntry(json.RawMessage(raw))
+	if w.sent[e.item] = sum; isGone {
+		delete(w.sent, e.item)
+	}
+}
