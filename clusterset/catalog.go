@@ -21,6 +21,7 @@ import (
 	"k8s.io/utils/ptr"
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	corev1 "k8s.io/api/core/v1"
 	api "skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member"
@@ -54,6 +55,8 @@ type entry struct {
 	Current  bool `json:"current,omitempty"`
 }
 
+func (e *entry) isGone() bool { return e.Export == nil && e.Workload == nil }
+
 // catalogPause gathers the changes of a burst: an entry has all endpoints of its Service.
 const catalogPause = 50 * time.Millisecond
 
@@ -71,6 +74,11 @@ func (k *Links) serveCatalog(ctx context.Context, to string, stream net.Conn) er
 		cancel()
 	})
 	current := k.hasQuorum() // before the objects are read
+	if current {
+		if err := k.catchUp(ctx); err != nil {
+			return err
+		}
+	}
 	exports := newInformer(k.source.exportsIn(metav1.NamespaceAll), &mcs.ServiceExport{}, func() {})
 	running.Go(func() { exports.RunWithContext(ctx) })
 	dirty, watching := component.NewDirty[item](), &handlers{}
@@ -79,7 +87,7 @@ func (k *Links) serveCatalog(ctx context.Context, to string, stream net.Conn) er
 	if err := watching.waitForSync(ctx); err != nil {
 		return err
 	}
-	out, tick := &catalogWriter{Writer: bufio.NewWriter(stream), sent: map[item][32]byte{}}, time.NewTicker(time.Second)
+	out, tick := &catalogWriter{Writer: bufio.NewWriter(stream), sent: map[item][32]byte{}, used: newBudget()}, time.NewTicker(time.Second)
 	defer tick.Stop()
 	var dead map[string]bool
 	for first := true; k.hasQuorum() == current; first = false {
@@ -91,7 +99,14 @@ func (k *Links) serveCatalog(ctx context.Context, to string, stream net.Conn) er
 			}
 		}
 		for i := range dirty.Take() {
-			out.writeChanged(k.buildEntry(i, exports, to, dead))
+			_, wasTold := out.sent[i]
+			e := k.buildEntry(i, exports, to, dead, wasTold)
+			if !out.writeChanged(e) {
+				k.warnOfSize(i, to)
+			}
+			if e.Workload != nil && e.Workload.isLeaving { // one that is not spread any more is not watched
+				time.AfterFunc(time.Second, func() { dirty.Add(i) })
+			}
 		}
 		if first {
 			out.writeEntry(entry{Complete: true, Current: current})
@@ -107,6 +122,29 @@ func (k *Links) serveCatalog(ctx context.Context, to string, stream net.Conn) er
 		}
 	}
 	return errQuorumChanged
+}
+
+// catchUp returns once the informers show all that is committed. A follower that is behind would have the other
+// mesh delete copies, or roll them back.
+func (k *Links) catchUp(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, catalogGrace)
+	defer cancel()
+	view, err := k.cfg.Store.Current(ctx)
+	if err == nil {
+		err = k.source.waitForRevision(ctx, view.Revision())
+	}
+	if err != nil {
+		return fmt.Errorf("catch up with the store: %w", err)
+	}
+	return nil
+}
+
+func (k *Links) warnOfSize(i item, to string) {
+	about := &corev1.ObjectReference{APIVersion: "v1", Kind: string(i.Kind), Namespace: i.Key.Namespace, Name: i.Key.Name}
+	if i.Kind == deploymentKind {
+		about.APIVersion = "apps/v1"
+	}
+	k.cfg.Kit.Recorder.Eventf(about, nil, corev1.EventTypeWarning, "NotOffered", "Offer", "Cluster %s is not told of it: %v", to, errCatalogTooLarge)
 }
 
 // watchOffers has note called with each exported Service and spread Deployment that may have changed.
@@ -146,10 +184,10 @@ func listDead(v member.View) map[string]bool {
 
 // buildEntry returns the entry for the mesh to. Endpoints on dead machines are left out, as this mesh's own
 // proxies do long before the API says so.
-func (k *Links) buildEntry(i item, exports cache.SharedIndexInformer, to string, dead map[string]bool) entry {
+func (k *Links) buildEntry(i item, exports cache.SharedIndexInformer, to string, dead map[string]bool, wasTold bool) entry {
 	e := entry{item: i}
 	if i.Kind == deploymentKind {
-		e.Workload = k.source.findWorkload(i.Key, k.record.Load().Name, to)
+		e.Workload = k.source.findWorkload(i.Key, k.record.Load().Name, to, wasTold)
 	} else if export := k.source.findExport(exports, i.Key); export != nil {
 		e.Export = new(export.KeepEndpoints(func(endpoint *discoveryv1.Endpoint) bool {
 			endpoint.TargetRef = nil
@@ -163,19 +201,26 @@ func (k *Links) buildEntry(i item, exports cache.SharedIndexInformer, to string,
 type catalogWriter struct {
 	*bufio.Writer
 	sent map[item][32]byte // hashes
+	used *budget
 }
 
 func (w *catalogWriter) writeEntry(e any) { _ = tunnel.WriteMessage(w, e) }
 
 // writeChanged writes e unless the reader has it so. Of a thing that it never had it hears not even the name.
-func (w *catalogWriter) writeChanged(e entry) {
+// One that does not fit is written as gone, for the reader would refuse the whole catalog.
+func (w *catalogWriter) writeChanged(e entry) (fits bool) {
 	raw, _ := json.Marshal(e) // it has no value that JSON cannot have
-	sum, isGone := sha256.Sum256(raw), e.Export == nil && e.Workload == nil
-	if was, had := w.sent[e.item]; was == sum || isGone && !had {
-		return
+	if !w.used.charge(e, estimateCost(raw)) {
+		w.writeChanged(entry{item: e.item})
+		return false
+	}
+	sum := sha256.Sum256(raw)
+	if was, had := w.sent[e.item]; was == sum || e.isGone() && !had {
+		return true
 	}
 	w.writeEntry(json.RawMessage(raw))
-	if w.sent[e.item] = sum; isGone {
+	if w.sent[e.item] = sum; e.isGone() {
 		delete(w.sent, e.item)
 	}
+	return true
 }

@@ -1,6 +1,7 @@
 package clusterset
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -92,6 +93,9 @@ func (v view) buildCopy(key types.NamespacedName, origin string) *appsv1.Deploym
 // has no copy. A restart of its daemons takes less.
 const takeoverAfter = 10 * time.Second
 
+// settleAfter is how long a mesh that is back may count pods that it had before it was lost.
+const settleAfter = 30 * time.Second
+
 // FindShare implements api.Spreader.
 func (m *Importer) FindShare(d *appsv1.Deployment) (share api.Share, known bool) {
 	v, settled := m.viewItem(item{deploymentKind, keyOf(d)})
@@ -105,24 +109,26 @@ func (m *Importer) FindShare(d *appsv1.Deployment) (share api.Share, known bool)
 		return api.Share{Replicas: total}, true
 	}
 	origin, generation := readOrigin(d, v.self)
+	recheckIn := func(left time.Duration) { share.Recheck = min(cmp.Or(share.Recheck, left), left) }
 	for name := range weights {
 		if name == v.self {
 			continue
 		}
-		w := v.entries[name].Workload
-		if w != nil && v.remotes[name].current {
+		w, r := v.entries[name].Workload, v.remotes[name]
+		if w != nil && r.current {
 			m.noteMissing(d, name, false)
-			share.Elsewhere.Replicas += w.Counts.Replicas
-			share.Elsewhere.Ready += w.Counts.Ready
-			share.Elsewhere.Available += w.Counts.Available
-			if w.Origin != origin || w.Generation == generation { // each may have an original of its own
-				share.Elsewhere.Updated += w.Counts.Updated
+			addCounts(&share.Elsewhere, w, origin, generation)
+			if left := settleAfter - time.Since(r.returned); left > 0 {
+				share.Unsettled = true
+				recheckIn(left)
 			}
 			continue
 		}
 		since, why := m.explainAbsence(d, name, v)
 		if left := takeoverAfter - time.Since(since); left > 0 {
-			share.Recheck = max(share.Recheck, left)
+			if recheckIn(left); w != nil { // it elects a leader, and its pods run
+				addCounts(&share.Elsewhere, w, origin, generation)
+			}
 			continue
 		}
 		m.warnOfAbsence(d, fmt.Sprintf("Cluster %s %s; the others take its share", name, why))
@@ -130,6 +136,16 @@ func (m *Importer) FindShare(d *appsv1.Deployment) (share api.Share, known bool)
 	}
 	share.Replicas = weights.Divide(total)[v.self]
 	return share, true
+}
+
+// addCounts adds the pods of another mesh. They are updated if it has the original's generation, or an original of its own.
+func addCounts(sum *api.Counts, w *workload, origin string, generation int64) {
+	sum.Replicas += w.Counts.Replicas
+	sum.Ready += w.Counts.Ready
+	sum.Available += w.Counts.Available
+	if w.Origin != origin || w.Generation == generation {
+		sum.Updated += w.Counts.Updated
+	}
 }
 
 // explainAbsence returns since when and why the mesh of that name has not run its share of d.

@@ -142,7 +142,7 @@ func (m *Importer) viewItem(i item) (view, bool) {
 		if r.entries == nil {
 			v.lost = append(v.lost, name)
 		}
-		v.remotes[name] = remote{link: r.link, current: r.current, lastCurrent: r.lastCurrent}
+		v.remotes[name] = remote{link: r.link, current: r.current, lastCurrent: r.lastCurrent, returned: r.returned}
 	}
 	return v, m.remotes != nil
 }

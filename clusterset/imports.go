@@ -42,12 +42,17 @@ func (r *reconciler) reconcileImport(ctx context.Context, key types.NamespacedNa
 	if have != nil && have.Labels[merge.ManagedByLabel] != merge.ManagedBy {
 		return reported // another implementation's
 	}
-	// An import keeps its address while a cluster that exports it is out of reach: clients may have it.
+	// An import keeps its address while a cluster that exports it is out of reach or has no quorum: clients may have it.
 	var lost []string
 	if have != nil {
-		lost = slices.DeleteFunc(slices.Clone(v.lost), func(name string) bool {
-			return !slices.Contains(have.Status.Clusters, mcs.ClusterStatus{Cluster: name})
-		})
+		for _, c := range have.Status.Clusters {
+			if remote, isLinked := v.remotes[c.Cluster]; isLinked && !remote.current && v.entries[c.Cluster].Export == nil {
+				lost = append(lost, c.Cluster)
+			}
+		}
+	}
+	if len(lost) > 0 && len(have.Spec.IPFamilies) > 0 {
+		merged.Spec.Type, merged.Spec.IPFamilies = have.Spec.Type, have.Spec.IPFamilies
 	}
 	switch ns := getObject[corev1.Namespace](r.namespaces, types.NamespacedName{Name: key.Namespace}); {
 	case ns == nil || ns.DeletionTimestamp != nil:

@@ -59,6 +59,7 @@ type Links struct {
 	mu       sync.Mutex                // guards the fields below
 	failures map[string]error          // of the last attempt to dial, by the link's id
 	reached  map[string]netip.AddrPort // where one has last succeeded, likewise
+	catalogs map[string]int            // how many are being sent, by the link's name
 }
 
 // NewLinks takes its informers from the kit.
@@ -67,7 +68,10 @@ func NewLinks(cfg Config) (*Links, error) {
 	if err != nil {
 		return nil, err
 	}
-	k := &Links{cfg: cfg, name: string(cfg.Kit.Peer), source: source, failures: map[string]error{}, reached: map[string]netip.AddrPort{}}
+	k := &Links{
+		cfg: cfg, name: string(cfg.Kit.Peer), source: source,
+		failures: map[string]error{}, reached: map[string]netip.AddrPort{}, catalogs: map[string]int{},
+	}
 	k.record.Store(&record{})
 	cfg.Router.answer = k.answerRequest
 	return k, nil

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"skein.dev/skein/api/quantity"
+	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/clusterset/tunnel"
 )
 
@@ -30,18 +31,19 @@ type remote struct {
 	trustedUntil time.Time
 	// settled says that the mesh has been read, or has had its time for that.
 	settled bool
-	// lastCurrent is when current was last true; zero: never since this peer has the role.
+	// lastCurrent is when current was last true, or else when this peer began to read the mesh.
 	lastCurrent time.Time
+	// returned is when current became true after the mesh had lost its shares.
+	returned time.Time
 }
-
-// The bounds of one catalog: a linked mesh must not fill this one's memory, nor its store.
-const maxEntry, maxCatalog, maxEntries = 8 << 20, 128 << 20, 10000
 
 // catalogGrace is how long a mesh that is reached may take to send its catalog: another of its peers may
 // have to. A new holder of the role waits as long for sessions.
 const catalogGrace = 5 * time.Second
 
-func newRemote(l link) *remote { return &remote{link: l, trustedUntil: time.Now().Add(catalogGrace)} }
+func newRemote(l link) *remote {
+	return &remote{link: l, lastCurrent: time.Now(), trustedUntil: time.Now().Add(catalogGrace)}
+}
 
 // followLinks keeps a remote for each link in force, and reads its catalog, until ctx ends.
 func (m *Importer) followLinks(ctx context.Context) {
@@ -107,6 +109,9 @@ func (r *remote) setCatalog(entries map[item]entry, current bool) {
 	if r.current {
 		r.lastCurrent = time.Now()
 	}
+	if current && time.Since(r.lastCurrent) > takeoverAfter {
+		r.returned = time.Now()
+	}
 	r.entries, r.current, r.reading, r.settled = entries, current, entries != nil, true
 }
 
@@ -133,6 +138,7 @@ func (m *Importer) followCatalog(ctx context.Context, r *remote) {
 	}
 	if errors.Is(err, errCatalogTooLarge) {
 		m.log.ErrorContext(ctx, "catalog of a linked cluster is refused", "link", r.Name, "err", err)
+		_ = sleep.For(ctx, time.Minute) // it would be no smaller
 	}
 	m.log.DebugContext(ctx, "catalog has ended", "link", r.Name, "err", err)
 }
@@ -150,17 +156,19 @@ func waitForQuorum(ctx context.Context, router *tunnel.Router, name string) {
 	}
 }
 
-var errCatalogTooLarge = fmt.Errorf("it has more than %d entries or %d MiB", maxEntries, maxCatalog>>20)
-
 // readCatalog puts the catalog in force once it is complete, calls completed, and then applies its changes.
 func (m *Importer) readCatalog(ctx context.Context, r *remote, from io.Reader, completed func(current bool)) error {
-	entries, sizes, total, isLive := map[item]entry{}, map[item]int{}, 0, false
+	entries, used, isLive := map[item]entry{}, newBudget(), false
 	layout := quantity.NewLayout(reflect.TypeFor[entry]())
 	for {
 		var raw json.RawMessage
 		var e entry
 		if err := tunnel.ReadMessage(from, &raw, maxEntry); err != nil {
 			return err
+		}
+		cost := estimateCost(raw)
+		if cost > maxEntry {
+			return errCatalogTooLarge
 		}
 		if err := layout.CheckJSON(raw); err != nil { // one that is vast takes minutes to parse
 			return fmt.Errorf("decode entry: %w", err)
@@ -177,19 +185,19 @@ func (m *Importer) readCatalog(ctx context.Context, r *remote, from io.Reader, c
 		if !e.distrust(r.link) {
 			continue
 		}
-		total -= sizes[e.item]
-		m.mu.Lock()
-		if e.Export == nil && e.Workload == nil {
-			delete(entries, e.item)
-			delete(sizes, e.item)
-		} else {
-			entries[e.item], sizes[e.item] = e, len(raw)
-		}
-		m.mu.Unlock()
-		if total += sizes[e.item]; total > maxCatalog || len(sizes) > maxEntries {
+		if !used.charge(e, cost) {
 			return errCatalogTooLarge
 		}
-		if isLive {
+		m.mu.Lock()
+		_, had := entries[e.item]
+		if entries[e.item] = e; e.isGone() {
+			delete(entries, e.item)
+		}
+		if !isLive && r.settled { // the former catalog is believed while the next one comes
+			r.trustedUntil = time.Now().Add(catalogGrace)
+		}
+		m.mu.Unlock()
+		if isLive && (had || !e.isGone()) {
 			m.noteChange(e.item)
 		}
 	}

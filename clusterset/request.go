@@ -36,11 +36,24 @@ func (k *Links) answerRequest(ctx context.Context, name string, stream net.Conn)
 	switch l := k.record.Load().findNamed(name); {
 	case err != nil || l == nil:
 	case r.Catalog:
-		err = k.serveCatalog(ctx, name, stream)
+		if k.countCatalogs(name, +1) <= maxCatalogs {
+			err = k.serveCatalog(ctx, name, stream)
+		}
+		k.countCatalogs(name, -1)
 	case r.User != nil:
 		err = tunnel.WriteMessage(stream, k.signUser(ctx, l, *r.User))
 	}
 	k.cfg.Kit.Log.DebugContext(ctx, "request has ended", "link", name, "err", err)
+}
+
+// maxCatalogs bounds those that one linked mesh reads at once. It needs one, and another while its role moves.
+const maxCatalogs = 4
+
+func (k *Links) countCatalogs(link string, more int) int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.catalogs[link] += more
+	return k.catalogs[link]
 }
 
 func (k *Links) signUser(ctx context.Context, l *link, r api.UserRequest) userReply {

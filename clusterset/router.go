@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/ptr"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/clusterset/merge"
@@ -41,33 +42,38 @@ type RouterConfig struct {
 // Router connects one machine's pods to those of linked meshes. While the mesh has no link it has no
 // connection, no interface and no timer.
 type Router struct {
-	cfg           RouterConfig
-	tunnel        *tunnel.Router
-	answer        func(ctx context.Context, link string, stream net.Conn) // set by NewLinks
-	slices        cache.SharedIndexInformer
-	slicesChanged chan struct{}
+	cfg              RouterConfig
+	tunnel           *tunnel.Router
+	answer           func(ctx context.Context, link string, stream net.Conn) // set by NewLinks
+	slices, services cache.SharedIndexInformer
+	derivedChanged   chan struct{}
 
 	mu    sync.Mutex                      // guards the field below
 	spawn func(net.Conn, tunnel.Neighbor) // nil while Run does not run
 }
 
-// derivedIndex has the EndpointSlices of derived Services under "", and under each node of their endpoints.
+// derivedIndex has derived Services and their EndpointSlices under "", and the slices under each node of their endpoints.
 const derivedIndex = "clusterset/derived"
 
 // NewRouter takes its informer from the kit.
 func NewRouter(cfg RouterConfig) (*Router, error) {
-	r := &Router{cfg: cfg, slices: cfg.Kit.Informers.Discovery().V1().EndpointSlices().Informer(), slicesChanged: make(chan struct{}, 1)}
+	r := &Router{cfg: cfg, slices: cfg.Kit.Informers.Discovery().V1().EndpointSlices().Informer(), derivedChanged: make(chan struct{}, 1)}
+	r.services = cfg.Kit.Informers.Core().V1().Services().Informer()
 	r.tunnel = tunnel.New(tunnel.Config{
 		Name: string(cfg.Kit.Peer), PodCIDRs: cfg.PodCIDRs, Worker: cfg.Worker,
 		Answer: func(ctx context.Context, link string, stream net.Conn) { r.answer(ctx, link, stream) },
 	})
-	if err := r.slices.AddIndexers(cache.Indexers{derivedIndex: indexDerived}); err != nil {
+	index := cache.Indexers{derivedIndex: indexDerived}
+	if err := errors.Join(r.slices.AddIndexers(index), r.services.AddIndexers(index)); err != nil {
 		return nil, fmt.Errorf("index imported endpoints: %w", err)
 	}
 	return r, nil
 }
 
 func indexDerived(obj any) ([]string, error) {
+	if svc, ok := obj.(*corev1.Service); ok && svc.Labels[merge.ManagedByLabel] == merge.ManagedBy {
+		return []string{""}, nil
+	}
 	s, ok := obj.(*discoveryv1.EndpointSlice)
 	if !ok || s.Labels[discoveryv1.LabelManagedBy] != merge.ManagedBy {
 		return nil, nil
@@ -90,15 +96,18 @@ func (r *Router) Run(ctx context.Context) error {
 		sessions.Go(func() { r.serveSession(ctx, conn, far, false) })
 	})
 	defer r.setSpawn(nil)
-	reg, err := r.slices.AddEventHandler(onChange(func(obj any) {
-		if keys, _ := indexDerived(obj); keys != nil {
-			signal(r.slicesChanged)
-		}
-	}))
-	if err != nil {
-		return fmt.Errorf("watch imported endpoints: %w", err)
+	watching := &handlers{}
+	defer watching.removeAll()
+	for _, informer := range []cache.SharedIndexInformer{r.slices, r.services} {
+		watching.add(informer, func(o metav1.Object) {
+			if keys, _ := indexDerived(o); keys != nil {
+				signal(r.derivedChanged)
+			}
+		})
 	}
-	defer r.slices.RemoveEventHandler(reg) //nolint:errcheck // it is there
+	if watching.err != nil {
+		return watching.err
+	}
 	for cleaned := false; ctx.Err() == nil; {
 		changed := r.tunnel.Changed()
 		var again <-chan time.Time
@@ -118,7 +127,7 @@ func (r *Router) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-changed:
-		case <-r.slicesChanged:
+		case <-r.derivedChanged:
 		case <-again:
 		}
 	}
@@ -130,8 +139,8 @@ func (r *Router) Run(ctx context.Context) error {
 func (r *Router) isLinked() (linked, known bool) {
 	verified := r.cfg.Kit.ReplicaVerified == nil || r.cfg.Kit.ReplicaVerified()
 	if r.cfg.Worker {
-		derived, _ := r.slices.GetIndexer().IndexKeys(derivedIndex, "") // the index is there
-		return len(derived) > 0, verified && r.slices.HasSynced()
+		derived, _ := r.services.GetIndexer().IndexKeys(derivedIndex, "") // the index is there
+		return len(derived) > 0, verified && r.services.HasSynced()
 	}
 	routes, known := r.tunnel.Routes()
 	return len(routes) > 0, verified && known
@@ -167,7 +176,7 @@ func (r *Router) runLinked(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
-		case <-r.slicesChanged:
+		case <-r.derivedChanged:
 			r.updateExported()
 		}
 	}
@@ -236,8 +245,11 @@ func (r *Router) updateExported() {
 				continue
 			}
 			a, err := netip.ParseAddr(e.Addresses[0])
+			if err != nil || slices.ContainsFunc(r.cfg.PodCIDRs, func(p netip.Prefix) bool { return a == tun.FindAddress(p) }) {
+				continue // the machine's own programs are never exported
+			}
 			for _, p := range s.Ports {
-				if protocol, ok := lb.ParseProtocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP)); ok && err == nil && p.Port != nil {
+				if protocol, ok := lb.ParseProtocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP)); ok && p.Port != nil {
 					exported[tunnel.Endpoint{At: netip.AddrPortFrom(a, uint16(*p.Port)), Protocol: uint8(protocol)}] = true
 				}
 			}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -21,8 +22,11 @@ import (
 	"k8s.io/client-go/tools/cache"
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"k8s.io/utils/ptr"
 	api "skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
+	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/api/store"
 	"skein.dev/skein/clusterset/merge"
 )
 
@@ -99,6 +103,21 @@ func listObjects[T any](from cache.SharedIndexInformer, namespace string) (all [
 	return all
 }
 
+// waitForRevision returns once the informers show the store's revision, or ctx ends.
+func (s *source) waitForRevision(ctx context.Context, revision store.Revision) error {
+	for _, informer := range []cache.SharedIndexInformer{s.services, s.slices, s.deployments, s.replicaSets} {
+		for {
+			if shown, _ := strconv.ParseInt(informer.LastSyncResourceVersion(), 10, 64); shown >= int64(revision) { // none: 0
+				break
+			}
+			if err := sleep.For(ctx, 10*time.Millisecond); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 func keyOf(o metav1.Object) types.NamespacedName {
 	return types.NamespacedName{Namespace: o.GetNamespace(), Name: o.GetName()}
 }
@@ -124,6 +143,8 @@ type workload struct {
 	Counts     api.Counts `json:"counts"`
 	// Original is set by the origin, for the meshes that are to have a copy.
 	Original *appsv1.Deployment `json:"original,omitempty"`
+
+	isLeaving bool // the Deployment does not name the reader any more
 }
 
 // readOrigin returns origin and generation of d in the mesh that is called self.
@@ -137,16 +158,18 @@ func readOrigin(d *appsv1.Deployment, self string) (origin string, generation in
 	return origin, generation
 }
 
-// findWorkload returns what the mesh self tells the mesh to of a Deployment, nil if nothing.
-func (s *source) findWorkload(key types.NamespacedName, self, to string) *workload {
+// findWorkload returns what the mesh self tells the mesh to of a Deployment, nil if nothing. One that was told of it
+// and is named no more keeps its copy until the others have all replicas available.
+func (s *source) findWorkload(key types.NamespacedName, self, to string, wasTold bool) *workload {
 	d := getObject[appsv1.Deployment](s.deployments, key)
-	if d == nil || d.DeletionTimestamp != nil || !api.IsSpread(d) {
+	if d == nil || d.DeletionTimestamp != nil {
 		return nil
 	}
 	w := &workload{}
 	w.Origin, w.Generation = readOrigin(d, self)
 	weights, _ := api.ParseWeights(d.Annotations[api.ClustersAnnotation]) // if it is wrong, it names nobody
-	if weights[to] == 0 && w.Origin != to {
+	isAvailable := d.Status.ObservedGeneration >= d.Generation && d.Status.AvailableReplicas >= ptr.Deref(d.Spec.Replicas, 1)
+	if w.isLeaving = weights[to] == 0 && w.Origin != to; w.isLeaving && (!wasTold || isAvailable) {
 		return nil
 	}
 	for _, set := range listObjects[appsv1.ReplicaSet](s.replicaSets, key.Namespace) {
@@ -164,6 +187,9 @@ func (s *source) findWorkload(key types.NamespacedName, self, to string) *worklo
 	if _, isCopy := d.Labels[api.OriginLabel]; !isCopy {
 		w.Original = &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Labels: d.Labels, Annotations: maps.Clone(d.Annotations)}, Spec: d.Spec}
 		maps.DeleteFunc(w.Original.Annotations, func(name, _ string) bool { return isLocalAnnotation(name) })
+		if !api.IsSpread(d) {
+			metav1.SetMetaDataAnnotation(&w.Original.ObjectMeta, api.ClustersAnnotation, self)
+		}
 	}
 	return w
 }

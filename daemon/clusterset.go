@@ -13,13 +13,15 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/role"
+	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/clusterset"
 	"skein.dev/skein/clusterset/tunnel"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/link"
 )
 
-const clustersetUser = "system:skein-clusterset"
+// clustersetUser is a service account, as the controllers' users are: only their writes are fenced.
+const clustersetUser = "system:serviceaccount:kube-system:clusterset-controller"
 
 // makeClusterset makes what links this mesh to others. Until it has a link all of it only waits.
 func (p *peer) makeClusterset(ctx context.Context) error {
@@ -54,7 +56,7 @@ func (p *peer) makeClusterset(ctx context.Context) error {
 	}
 	p.linked, err = clusterset.NewLinks(clusterset.Config{
 		Kit: kit, API: kits.config(clustersetUser), Router: p.router, Store: p.store, Sealer: p.api.Sealer(), View: p.pool,
-		HasQuorum: func() bool { return p.store.Status().Quorum }, Peers: p.membership.listPorts, SignUser: p.signLinkedUser,
+		HasQuorum: func() bool { s := p.store.Status(); return s.Quorum && s.Frozen == "" }, Peers: p.membership.listPorts, SignUser: p.signLinkedUser,
 		PodRanges: p.ClusterCIDRs, ServiceRanges: p.ServiceCIDRs,
 		Incarnations: func() []string {
 			c := p.keyring.Load().Cluster
@@ -69,7 +71,16 @@ func (p *peer) makeClusterset(ctx context.Context) error {
 
 // runImporter runs it beside the controllers, whose progress alone keeps the role.
 func (p *peer) runImporter(ctx context.Context, _ role.Fence, _ func()) error {
-	return p.importer.Run(ctx)
+	report := p.troubles.reporterFor("importer")
+	defer report(nil)
+	for ctx.Err() == nil { // an error would end the role of all controllers
+		if err := p.importer.Run(ctx); err != nil {
+			report(fmt.Errorf("nothing is imported from linked clusters: %w", err))
+			_ = sleep.For(ctx, 5*time.Second) // the loop sees ctx
+			report(nil)
+		}
+	}
+	return nil
 }
 
 func (p *peer) signLinkedUser(user, group string, publicKey []byte, ttl time.Duration) (chain, ca []byte, err error) {

@@ -311,6 +311,7 @@ func (r *resolver) lookupImport(q question, rel string) *dns.Msg {
 		return nil
 	}
 	m := r.fillFromZone(&dns.Msg{}, r.imports.lookupName(q.name, rel, q.qtype))
+	m.Extra = nil // optional (RFC 2782), and the API's conformance suite takes them for SRV records
 	if len(m.Answer) == 0 {
 		m.Ns = []dns.RR{r.imports.soaRecord()}
 	}

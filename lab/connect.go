@@ -58,17 +58,11 @@ func routeOverCable(fabric string, own, other *state) error {
 		if err != nil {
 			return err
 		}
-		// Both ends have one MAC address, and each knows its gateway to be there: nobody has to be asked.
+		// Without ARP a frame goes to the interface's own MAC address, which both ends have.
 		mac := net.HardwareAddr{0x02, 'c', 'a', 'b', 'l', 'e'}
-		errs := []error{h.LinkSetHardwareAddr(cable, mac)}
+		errs := []error{h.LinkSetHardwareAddr(cable, mac), h.LinkSetARPOff(cable)}
 		for _, to := range other.fabricPrefixes() {
-			gateway, flags := net.IPv4(169, 254, 0, byte(1+own.Number)), int(netlink.FLAG_ONLINK)
-			if to.Addr().Is6() {
-				gateway, flags = net.ParseIP("fe80::1"), 0
-			}
-			errs = append(errs,
-				h.NeighSet(&netlink.Neigh{LinkIndex: cable.Attrs().Index, State: netlink.NUD_PERMANENT, IP: gateway, HardwareAddr: mac}),
-				h.RouteReplace(&netlink.Route{LinkIndex: cable.Attrs().Index, Dst: ipNet(to), Gw: gateway, Flags: flags}))
+			errs = append(errs, h.RouteReplace(&netlink.Route{LinkIndex: cable.Attrs().Index, Dst: ipNet(to)}))
 		}
 		return errors.Join(errs...)
 	})

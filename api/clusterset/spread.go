@@ -90,6 +90,8 @@ type Share struct {
 	Replicas int32
 	// Elsewhere sums up the pods of the other clusters.
 	Elsewhere Counts
+	// Unsettled says that Elsewhere may count pods that are gone: no pod of this cluster makes way for them.
+	Unsettled bool
 	// Recheck is when the share changes if nothing else does; 0: never.
 	Recheck time.Duration
 }

@@ -7,7 +7,7 @@ import rbacv1 "k8s.io/api/rbac/v1"
 func (a *Access) addClustersetRoles(role func(string, []rbacv1.Subject, ...rbacv1.PolicyRule), record rbacv1.PolicyRule) {
 	const group = "multicluster.x-k8s.io"
 	write := append(readVerbs(), "create", "update", "delete")
-	role("system:skein-clusterset", userSubject("system:skein-clusterset"),
+	role("system:skein-clusterset", accountSubjects("clusterset-controller"),
 		newRule("", resourceNames("namespaces"), readVerbs()...),
 		newRule("", resourceNames("services"), write...),
 		newRule("discovery.k8s.io", resourceNames("endpointslices"), write...),

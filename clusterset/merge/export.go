@@ -88,15 +88,20 @@ func (e Export) KeepEndpoints(keep func(*discoveryv1.Endpoint) bool) Export {
 // endpoint elsewhere would lead clients to this cluster's own pods, or to a cloud's metadata; and the
 // names of its nodes and pods mean others here.
 func (e Export) Distrust(cluster string, ranges []netip.Prefix) Export {
-	e.Cluster = cluster
-	return e.KeepEndpoints(func(endpoint *discoveryv1.Endpoint) bool {
+	e.Cluster, e.Spec.Ports = cluster, e.Spec.Ports[:min(len(e.Spec.Ports), MaxPorts)]
+	e = e.KeepEndpoints(func(endpoint *discoveryv1.Endpoint) bool {
 		endpoint.NodeName, endpoint.TargetRef, endpoint.DeprecatedTopology = nil, nil, nil
 		if h := endpoint.Hints; h != nil && len(h.ForNodes) > 0 { // hints count only if all endpoints have some
 			h.ForNodes = []discoveryv1.ForNode{{Name: cluster + ".clusterset.invalid"}}
 		}
 		return isWithin(endpoint, ranges)
 	})
+	e.Slices = slices.DeleteFunc(e.Slices, func(s Slice) bool { return len(s.Endpoints) == 0 })
+	return e
 }
+
+// MaxPorts bounds the ports that are taken of a linked mesh's export: each is compared with all others.
+const MaxPorts = 1000
 
 func isWithin(e *discoveryv1.Endpoint, ranges []netip.Prefix) bool {
 	return len(e.Addresses) > 0 && !slices.ContainsFunc(e.Addresses, func(text string) bool {
@@ -117,6 +122,8 @@ func (e Export) DescribeReadiness(ranges []netip.Prefix) metav1.Condition {
 	switch {
 	case e.Cluster == "":
 		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonPending, "this cluster is linked to no other: see `skein link list`")
+	case len(e.Spec.Ports) > MaxPorts:
+		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonFailed, fmt.Sprintf("other clusters get only the first %d ports", MaxPorts))
 	case outside > 0:
 		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonFailed,
 			fmt.Sprintf("%d endpoints are not in the pod network, as with hostNetwork: other clusters get only the rest", outside))

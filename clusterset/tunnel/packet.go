@@ -56,10 +56,11 @@ func (p packet) readPorts() (from, to netip.AddrPort, ok bool) {
 	return netip.AddrPortFrom(p.from, binary.BigEndian.Uint16(p.payload)), netip.AddrPortFrom(p.to, binary.BigEndian.Uint16(p.payload[2:])), true
 }
 
-// continuesTCP reports whether p is a segment that can open no connection: it has ACK or RST, or no SYN.
+// continuesTCP reports whether p is a segment that can open no connection: it has ACK or RST. Open and
+// closed ports answer these alike.
 func (p packet) continuesTCP() bool {
-	const syn, rst, ack = 0x02, 0x04, 0x10
-	return p.protocol == protoTCP && len(p.payload) >= 20 && p.payload[13]&(syn|rst|ack) != syn
+	const rst, ack = 0x04, 0x10
+	return p.protocol == protoTCP && len(p.payload) >= 20 && p.payload[13]&(rst|ack) != 0
 }
 
 // readICMPError returns the packet that p complains of: unreachable, too big, or out of time.

@@ -32,7 +32,9 @@ const (
 	maxQueued  = 256 << 10
 	maxStreams = 32
 	maxAdvert  = 1 << 20
-	maxPacket  = 1<<16 - 1
+	// maxLinkedAdvert has room for MaxPeers.
+	maxLinkedAdvert = 16 << 10
+	maxPacket       = 1<<16 - 1
 )
 
 // Neighbor is the other end of a session, as the caller has authenticated it.
@@ -72,7 +74,7 @@ func (r *Router) Serve(ctx context.Context, conn net.Conn, far Neighbor, dialed 
 	if dialed {
 		begin = yamux.Client
 	}
-	mux, err := begin(watchedConn{conn}, cfg)
+	mux, err := begin(&watchedConn{Conn: conn}, cfg)
 	if err != nil {
 		return errors.Join(fmt.Errorf("open session: %w", err), conn.Close())
 	}
@@ -110,16 +112,47 @@ func openStreams(mux *yamux.Session, dialed bool) (adverts, packets net.Conn, er
 
 // watchedConn fails when nothing comes, and closes without TLS's last words, which wait for seconds if the
 // other end is gone.
-type watchedConn struct{ net.Conn }
+type watchedConn struct {
+	net.Conn
 
-func (c watchedConn) Read(b []byte) (int, error) {
+	header []byte // of yamux's next frame, as far as it has come
+	body   int    // bytes of the present frame that are yet to come
+}
+
+func (c *watchedConn) Read(b []byte) (int, error) {
 	if err := c.SetReadDeadline(time.Now().Add(Silence)); err != nil {
 		return 0, err
 	}
-	return c.Conn.Read(b)
+	n, err := c.Conn.Read(b)
+	if c.findPing(b[:n]) {
+		return 0, errors.New("the neighbor has sent a ping")
+	}
+	return n, err
 }
 
-func (c watchedConn) Close() error {
+// findPing follows the frames (yamux's spec.md) and reports whether one is a ping. No peer sends any, and yamux
+// answers each in a goroutine of its own, of which a neighbor that does not read could leave millions.
+func (c *watchedConn) findPing(b []byte) bool {
+	const headerSize, typeData, typePing = 12, 0, 2
+	for len(b) > 0 {
+		skipped := min(c.body, len(b))
+		c.body, b = c.body-skipped, b[skipped:]
+		taken := min(headerSize-len(c.header), len(b))
+		if c.header, b = append(c.header, b[:taken]...), b[taken:]; len(c.header) < headerSize {
+			break
+		}
+		switch c.header[1] {
+		case typePing:
+			return true
+		case typeData:
+			c.body = int(binary.BigEndian.Uint32(c.header[8:]))
+		}
+		c.header = c.header[:0]
+	}
+	return false
+}
+
+func (c *watchedConn) Close() error {
 	if inner, ok := c.Conn.(interface{ NetConn() net.Conn }); ok {
 		_ = inner.NetConn().Close() // the error below tells
 	}
@@ -161,8 +194,12 @@ func (r *Router) sendAdverts(ctx context.Context, s *session, to io.Writer) erro
 const advertPause = 20 * time.Millisecond
 
 func (r *Router) receiveAdverts(ctx context.Context, s *session, from io.Reader) error {
+	limit := maxAdvert
+	if s.far.Link != "" {
+		limit = maxLinkedAdvert
+	}
 	for {
-		raw, err := readFrame(from, maxAdvert)
+		raw, err := readFrame(from, limit)
 		if err != nil {
 			return err
 		}
@@ -171,7 +208,7 @@ func (r *Router) receiveAdverts(ctx context.Context, s *session, from io.Reader)
 			if err := json.Unmarshal(raw, &a); err != nil {
 				return fmt.Errorf("decode advert: %w", err)
 			}
-			if len(a.PodCIDRs) > 2 || a.Mesh != nil && !a.Mesh.isPlausible() {
+			if len(a.PodCIDRs) > 2 || s.far.Link != "" && len(a.Links) > 0 || a.Mesh != nil && !a.Mesh.isPlausible() {
 				return errors.New("advert: it is too large")
 			}
 			s.podCIDRs.Store(&a.PodCIDRs)

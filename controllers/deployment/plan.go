@@ -58,7 +58,11 @@ func Decide(d *appsv1.Deployment, share clusterset.Share, sets []*appsv1.Replica
 	r := newRollout(d, sets)
 	r.share = share
 	// What has run here goes only when the others have it: a cluster that comes back takes its share pod by pod.
-	r.share.Replicas = max(share.Replicas, min(findScaledSize(sets), r.totalReplicas()-share.Elsewhere.Available))
+	needed := r.totalReplicas()
+	if !share.Unsettled {
+		needed -= share.Elsewhere.Available
+	}
+	r.share.Replicas = max(share.Replicas, min(findScaledSize(sets), needed))
 	if d.DeletionTimestamp != nil {
 		return Plan{Status: r.computeStatus(nil, now)}
 	}

@@ -32,8 +32,11 @@ type Device struct {
 	addresses []netip.Addr
 }
 
-// Open makes the interface, or takes the one that is there. Packets of the machine's own programs have
-// the first address of its pod range as their sender, which no pod gets.
+// FindAddress returns the sender of the packets of the machine's own programs: the first address of its pod range,
+// which no pod gets.
+func FindAddress(podCIDR netip.Prefix) netip.Addr { return podCIDR.Masked().Addr().Next() }
+
+// Open makes the interface, or takes the one that is there.
 func Open(podCIDRs []netip.Prefix) (*Device, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -44,7 +47,7 @@ func Open(podCIDRs []netip.Prefix) (*Device, error) {
 	}
 	d := &Device{File: os.NewFile(uintptr(fd), Link)}
 	for _, p := range podCIDRs {
-		d.addresses = append(d.addresses, p.Masked().Addr().Next())
+		d.addresses = append(d.addresses, FindAddress(p))
 	}
 	return d, nil
 }

@@ -41,7 +41,6 @@ func (m maker) makeAgnhost(ctx context.Context, out map[manifest.ImageID]image) 
 	if err != nil {
 		return err
 	}
-	debs.addLink("bin/nc", "nc.openbsd") // Debian's alternatives are made when a package is installed
 	if err := m.addPrintenv(ctx, debs); err != nil {
 		return err
 	}
@@ -239,6 +238,9 @@ func (m maker) baseLayer(ctx context.Context, packages tree) (v1.Layer, error) {
 	if _, ok := packages["usr/bin/wget"]; ok {
 		t.addLink("bin/wget", "../usr/bin/wget")
 		t.addText("etc/wgetrc", "tries = 1\n")
+	}
+	if _, ok := packages["bin/nc.openbsd"]; ok { // Debian's alternatives are made when a package is installed
+		t.addLink("bin/nc", "nc.openbsd")
 	}
 	if _, ok := packages["bin/dash"]; ok {
 		t.addLink("bin/sh", "dash")
