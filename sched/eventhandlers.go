@@ -108,13 +108,17 @@ func (s *session) setNode(before, after any) {
 	if !ok {
 		return
 	}
-	if was, ok := before.(*corev1.Node); ok && sameNode(was, n) {
+	was, _ := before.(*corev1.Node)
+	fitsTheSame := was != nil && sameNode(was, n)
+	if fitsTheSame && equality.Semantic.DeepEqual(was.Status.Images, n.Status.Images) {
 		return
 	}
 	s.mu.Lock()
 	s.cluster.SetNode(n)
 	s.mu.Unlock()
-	s.requeueFor(nodeChanged)
+	if !fitsTheSame { // images are only scored
+		s.requeueFor(nodeChanged)
+	}
 }
 
 // sameNode reports whether two versions of a node are equal for all rules.
@@ -123,8 +127,7 @@ func sameNode(a, b *corev1.Node) bool {
 		equality.Semantic.DeepEqual(a.Spec.Taints, b.Spec.Taints) &&
 		equality.Semantic.DeepEqual(a.Labels, b.Labels) &&
 		equality.Semantic.DeepEqual(a.Status.Allocatable, b.Status.Allocatable) &&
-		slices.Equal(a.Status.DeclaredFeatures, b.Status.DeclaredFeatures) &&
-		equality.Semantic.DeepEqual(a.Status.Images, b.Status.Images)
+		slices.Equal(a.Status.DeclaredFeatures, b.Status.DeclaredFeatures)
 }
 
 func (s *session) dropNode(obj any) {

@@ -28,7 +28,7 @@ func TestNodeCountsAsChangedOnlyForTheRules(t *testing.T) {
 		{"a label", func(n *corev1.Node) { n.Labels = map[string]string{"disk": "ssd"} }, false},
 		{"a taint", func(n *corev1.Node) { n.Spec.Taints = []corev1.Taint{{Key: "k", Effect: corev1.TaintEffectNoSchedule}} }, false},
 		{"a cordon", func(n *corev1.Node) { n.Spec.Unschedulable = true }, false},
-		{"an image", func(n *corev1.Node) { n.Status.Images = []corev1.ContainerImage{{Names: []string{"i"}}} }, false},
+		{"an image", func(n *corev1.Node) { n.Status.Images = []corev1.ContainerImage{{Names: []string{"i"}}} }, true},
 	} {
 		before := &corev1.Node{Status: corev1.NodeStatus{Allocatable: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("4")}}}
 		after := before.DeepCopy()

@@ -24,7 +24,14 @@ func (s *session) preemptFor(ctx context.Context, pod *decide.PodInfo, snap *dec
 	if d.Blocked != "" || d.Nodes == 0 || pod.Profile != nil && pod.Profile.NoPreemption {
 		return d
 	}
-	found := decide.Preempt(snap, pod, d, s.scheduler.disruptionBudgets())
+	s.mu.Lock()
+	mayFindVictims := s.cluster.HasPodBelow(pod.Priority)
+	s.mu.Unlock()
+	var budgets []decide.Budget
+	if mayFindVictims {
+		budgets = s.scheduler.disruptionBudgets()
+	}
+	found := decide.Preempt(snap, pod, d, budgets)
 	s.scheduler.metrics.preemption.Inc()
 	if found.Node == "" {
 		d.Preemption = found.Message

@@ -57,13 +57,13 @@ type Scheduler struct {
 	budgetInformer  cache.SharedIndexInformer
 	budgetLister    policylisters.PodDisruptionBudgetLister
 	serviceInformer cache.SharedIndexInformer
-	serviceLister   corelisters.ServiceLister
-	volumes         *volumeSource // nil without Config.Volumes
-	devices         *deviceSource
-	seed            maphash.Seed
-	metrics         *schedulerMetrics
-	configCache     configCache
-	running         atomic.Pointer[session] // nil while the role is not held
+
+	volumes     *volumeSource // nil without Config.Volumes
+	devices     *deviceSource
+	seed        maphash.Seed
+	metrics     *schedulerMetrics
+	configCache configCache
+	running     atomic.Pointer[session] // nil while the role is not held
 }
 
 // volumeSource lists volumes, their claims and classes.
@@ -99,8 +99,8 @@ func New(cfg Config) (*Scheduler, error) {
 		podGroups: kit.Informers.Scheduling().V1beta1().PodGroups().Informer(),
 		pods:      core.Pods().Informer(), nodes: core.Nodes().Informer(), namespaces: core.Namespaces().Informer(),
 		budgetInformer: budgets.Informer(), budgetLister: budgets.Lister(),
-		serviceInformer: core.Services().Informer(), serviceLister: core.Services().Lister(),
-		devices: newDeviceSource(kit.Informers),
+		serviceInformer: core.Services().Informer(),
+		devices:         newDeviceSource(kit.Informers),
 	}
 	if cfg.Volumes {
 		storage := kit.Informers.Storage().V1()
@@ -115,7 +115,7 @@ func New(cfg Config) (*Scheduler, error) {
 			drivers: drivers.Lister(), capacities: capacities.Lister(), csiNodes: csiNodes.Lister(),
 		}
 	}
-	return s, nil
+	return s, component.IndexSelectors(s.serviceInformer)
 }
 
 // allInformers returns every informer that decisions depend on.

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/keymutex"
 
+	"skein.dev/skein/api/component"
 	"skein.dev/skein/sched/config"
 	"skein.dev/skein/sched/decide"
 	"skein.dev/skein/sched/devices"
@@ -212,20 +213,11 @@ func (s *session) reserveNode(qp *queuedPod, node string) bool {
 // Services which select p. Replicas of a Service are spread even if their other
 // labels differ. The caller holds mu.
 func (s *session) serviceGroups(p *corev1.Pod) []string {
-	all, err := s.scheduler.serviceLister.Services(p.Namespace).List(labels.Everything())
-	if err != nil || len(all) == 0 { // an informer's lister does not fail
-		return nil
-	}
 	shared := labels.Set{}
-	for _, svc := range all {
-		if len(svc.Spec.Selector) > 0 && labels.SelectorFromSet(svc.Spec.Selector).Matches(labels.Set(p.Labels)) {
-			maps.Copy(shared, svc.Spec.Selector)
-		}
+	for _, svc := range component.ListSelecting(s.scheduler.serviceInformer.GetIndexer(), p) {
+		maps.Copy(shared, svc.Spec.Selector)
 	}
-	if len(shared) == 0 {
-		return nil
-	}
-	return s.cluster.GroupsMatching(p.Namespace, labels.SelectorFromSet(shared))
+	return s.cluster.GroupsMatching(p.Namespace, shared)
 }
 
 // decidePod runs the rules and turns a panic into an error.

@@ -72,6 +72,7 @@ func New(kit component.Kit) (run.Controller, error) {
 			{Informer: c.history.Informer, Keys: func(any) []run.Key { return nil }},
 		},
 		Writes:    []string{"pods", "daemonsets.apps/status", "controllerrevisions.apps"},
+		Paced:     true,
 		Reconcile: c.reconcile,
 		Reset:     c.expectations.Reset,
 	}, nil

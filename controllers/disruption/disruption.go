@@ -31,7 +31,7 @@ import (
 type Controller struct {
 	kit                    component.Kit
 	budgets                policylisters.PodDisruptionBudgetLister
-	pods                   corelisters.PodLister
+	pods                   *pods.Index
 	replicaSets            appslisters.ReplicaSetLister
 	deployments            appslisters.DeploymentLister
 	statefulSets           appslisters.StatefulSetLister
@@ -41,8 +41,12 @@ type Controller struct {
 // New takes its informers from kit; serves tells which kinds the API serves.
 func New(kit component.Kit, serves func(schema.GroupResource) bool) (run.Controller, error) {
 	apps, core, policy := kit.Informers.Apps().V1(), kit.Informers.Core().V1(), kit.Informers.Policy().V1()
+	index, err := pods.NewIndex(core.Pods().Informer())
+	if err != nil {
+		return run.Controller{}, err
+	}
 	c := &Controller{
-		kit: kit, budgets: policy.PodDisruptionBudgets().Lister(), pods: core.Pods().Lister(),
+		kit: kit, budgets: policy.PodDisruptionBudgets().Lister(), pods: index,
 		replicaSets: apps.ReplicaSets().Lister(), deployments: apps.Deployments().Lister(), statefulSets: apps.StatefulSets().Lister(),
 	}
 	reads := []run.Source{
@@ -57,7 +61,7 @@ func New(kit component.Kit, serves func(schema.GroupResource) bool) (run.Control
 		reads = append(reads, run.Source{Informer: core.ReplicationControllers().Informer(), Keys: c.keysOfOwner, Changed: generationChanged})
 	}
 	return run.Controller{
-		Name: "disruption-controller", Reads: reads, Writes: []string{"poddisruptionbudgets.policy/status"}, Reconcile: c.reconcile,
+		Name: "disruption-controller", Reads: reads, Writes: []string{"poddisruptionbudgets.policy/status"}, Paced: true, Reconcile: c.reconcile,
 	}, nil
 }
 
@@ -114,10 +118,7 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if err != nil {
 		return 0, nil //nolint:nilerr // validation refuses such selectors; trying again cannot help
 	}
-	mine, err := c.pods.Pods(key.Namespace).List(sel)
-	if err != nil {
-		return 0, fmt.Errorf("list pods: %w", err)
-	}
+	mine := c.pods.ListSelected(key.Namespace, sel)
 	now := time.Now()
 	status, after, err := Decide(pdb, mine, c.newScaleReader(key.Namespace), now)
 	if err != nil {

@@ -7,6 +7,7 @@ package endpoints
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"time"
@@ -33,22 +34,27 @@ const (
 type Controller struct {
 	kit       component.Kit
 	services  corelisters.ServiceLister
-	pods      corelisters.PodLister
+	pods      *pods.Index
 	endpoints corelisters.EndpointsLister
 }
 
 // New takes its informers from kit.
 func New(kit component.Kit) (run.Controller, error) {
 	core := kit.Informers.Core().V1()
-	c := &Controller{kit: kit, services: core.Services().Lister(), pods: core.Pods().Lister(), endpoints: core.Endpoints().Lister()}
+	index, err := pods.NewIndex(core.Pods().Informer())
+	if err := errors.Join(err, component.IndexSelectors(core.Services().Informer())); err != nil {
+		return run.Controller{}, err
+	}
+	c := &Controller{kit: kit, services: core.Services().Lister(), pods: index, endpoints: core.Endpoints().Lister()}
 	return run.Controller{
 		Name: "endpoints-controller",
 		Reads: []run.Source{
 			{Informer: core.Services().Informer()},
-			{Informer: core.Pods().Informer(), Keys: pods.ServiceKeys(c.services), Changed: pods.Changed},
+			{Informer: core.Pods().Informer(), Keys: pods.ServiceKeys(core.Services().Informer().GetIndexer()), Changed: pods.Changed},
 			{Informer: core.Endpoints().Informer()},
 		},
 		Writes:    []string{"endpoints"},
+		Paced:     true,
 		Reconcile: c.reconcile,
 	}, nil
 }
@@ -76,11 +82,7 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if len(svc.Spec.Selector) == 0 || svc.Spec.Type == corev1.ServiceTypeExternalName || svc.DeletionTimestamp != nil {
 		return 0, nil
 	}
-	selected, err := c.pods.Pods(key.Namespace).List(labels.SelectorFromSet(svc.Spec.Selector))
-	if err != nil {
-		return 0, fmt.Errorf("list pods: %w", err)
-	}
-	subsets, cut := Subsets(svc, selected)
+	subsets, cut := Subsets(svc, c.pods.ListSelected(key.Namespace, labels.SelectorFromValidatedSet(svc.Spec.Selector)))
 	want := &corev1.Endpoints{ObjectMeta: metav1.ObjectMeta{Name: svc.Name, Namespace: svc.Namespace}}
 	if have != nil {
 		want = have.DeepCopy()

@@ -6,7 +6,9 @@ package endpointslice
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -15,8 +17,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	corelisters "k8s.io/client-go/listers/core/v1"
-	discoverylisters "k8s.io/client-go/listers/discovery/v1"
 
+	"k8s.io/client-go/tools/cache"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/pods"
 	"skein.dev/skein/controllers/run"
@@ -29,9 +31,9 @@ const ManagedBy = "endpointslice-controller.k8s.io"
 type Controller struct {
 	kit          component.Kit
 	services     corelisters.ServiceLister
-	pods         corelisters.PodLister
+	pods         *pods.Index
 	nodes        corelisters.NodeLister
-	slices       discoverylisters.EndpointSliceLister
+	slices       cache.Indexer
 	expectations *run.Expectations
 	maxEndpoints int // of a slice
 }
@@ -39,21 +41,29 @@ type Controller struct {
 // New takes its informers from kit.
 func New(kit component.Kit, maxEndpoints int) (run.Controller, error) {
 	core, slices := kit.Informers.Core().V1(), kit.Informers.Discovery().V1().EndpointSlices()
+	services := core.Services().Informer()
+	index, err := pods.NewIndex(core.Pods().Informer())
+	err = errors.Join(err, component.IndexSelectors(services), component.IndexSlices(slices.Informer()), run.IndexBy(services, hintsIndex, indexHinted))
+	if err != nil {
+		return run.Controller{}, err
+	}
+	keysOfPod := pods.ServiceKeys(services.GetIndexer())
 	c := &Controller{
-		kit: kit, services: core.Services().Lister(), pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
-		slices: slices.Lister(), expectations: run.NewExpectations(slices.Informer()), maxEndpoints: maxEndpoints,
+		kit: kit, services: core.Services().Lister(), pods: index, nodes: core.Nodes().Lister(),
+		slices: slices.Informer().GetIndexer(), expectations: run.NewExpectations(slices.Informer()), maxEndpoints: maxEndpoints,
 	}
 	return run.Controller{
 		Name: "endpointslice-controller",
 		Reads: []run.Source{
 			{Informer: core.Services().Informer()},
-			{Informer: core.Pods().Informer(), Keys: pods.ServiceKeys(c.services), Changed: pods.Changed},
+			{Informer: core.Pods().Informer(), Keys: keysOfPod, Changed: pods.Changed},
 			{Informer: slices.Informer(), Keys: keysOfSlice},
-			{Informer: core.Nodes().Informer(), Keys: c.keysOfServices(hasSelector), Changed: zoneChanged},
-			{Informer: core.Nodes().Informer(), Keys: c.keysOfServices(wantsTopologyHints), Changed: zoneCPUChanged},
+			{Informer: core.Nodes().Informer(), Keys: c.keysOfNode(keysOfPod), Changed: zoneChanged},
+			{Informer: core.Nodes().Informer(), Keys: keysOfHinted(services), Changed: zoneCPUChanged},
 		},
 		Writes:    []string{"endpointslices.discovery.k8s.io"},
 		Workers:   4,
+		Paced:     true,
 		Reconcile: c.reconcile,
 		Reset:     c.expectations.Reset,
 	}, nil
@@ -67,25 +77,30 @@ func keysOfSlice(obj any) []run.Key {
 	return []run.Key{{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}}
 }
 
-// keysOfServices maps a node to all services that match, because nodes are not
-// indexed by their services.
-func (c *Controller) keysOfServices(matches func(*corev1.Service) bool) func(any) []run.Key {
-	return func(any) []run.Key {
-		all, err := c.services.List(labels.Everything())
-		if err != nil { // a lister over a store never fails
-			return nil
-		}
-		var keys []run.Key
-		for _, s := range all {
-			if matches(s) {
-				keys = append(keys, run.Key{Namespace: s.Namespace, Name: s.Name})
-			}
+// keysOfNode maps a node to the services of its pods.
+func (c *Controller) keysOfNode(keysOfPod func(any) []run.Key) func(any) []run.Key {
+	return func(obj any) (keys []run.Key) {
+		node, _ := run.KeyOf(obj) // else it has no name, and no pods
+		for _, p := range c.pods.ListOnNode(node.Name) {
+			keys = append(keys, keysOfPod(p)...)
 		}
 		return keys
 	}
 }
 
-func hasSelector(svc *corev1.Service) bool { return len(svc.Spec.Selector) > 0 }
+// hintsIndex has under "" the services whose hints go by the CPUs of all nodes.
+const hintsIndex = "topology-hints"
+
+func indexHinted(obj any) []string {
+	if svc, ok := obj.(*corev1.Service); ok && wantsTopologyHints(svc) {
+		return []string{""}
+	}
+	return nil
+}
+
+func keysOfHinted(services cache.SharedIndexInformer) func(any) []run.Key {
+	return func(any) []run.Key { return run.KeysByIndex(services, hintsIndex, "") }
+}
 
 func zoneCPUChanged(before, after any) bool {
 	a, ok := before.(*corev1.Node)
@@ -99,7 +114,7 @@ func zoneCPUChanged(before, after any) bool {
 }
 
 // zoneChanged keeps only updates that change a node's zone, which is part of
-// its endpoints. They are rare, for all services are reconciled then.
+// its endpoints.
 func zoneChanged(before, after any) bool {
 	a, ok := before.(*corev1.Node)
 	b, ok2 := after.(*corev1.Node)
@@ -120,17 +135,12 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if len(svc.Spec.Selector) == 0 || svc.Spec.Type == corev1.ServiceTypeExternalName || svc.DeletionTimestamp != nil {
 		return 0, nil
 	}
-	selected, err := c.pods.Pods(key.Namespace).List(labels.SelectorFromSet(svc.Spec.Selector))
+	have, err := component.Slices(c.slices, key.String())
 	if err != nil {
-		return 0, fmt.Errorf("list pods: %w", err)
+		return 0, err
 	}
-	have, err := c.slices.EndpointSlices(key.Namespace).List(labels.SelectorFromSet(labels.Set{
-		discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: ManagedBy,
-	}))
-	if err != nil {
-		return 0, fmt.Errorf("list endpointslices: %w", err)
-	}
-	groups := Groups(svc, selected, c.zoneOf)
+	have = slices.DeleteFunc(have, func(s *discoveryv1.EndpointSlice) bool { return s.Labels[discoveryv1.LabelManagedBy] != ManagedBy })
+	groups := Groups(svc, c.pods.ListSelected(key.Namespace, labels.SelectorFromValidatedSet(svc.Spec.Selector)), c.zoneOf)
 	if wantsTopologyHints(svc) {
 		if err := c.addHintsByCPU(svc, groups); err != nil {
 			return 0, err

@@ -69,6 +69,7 @@ func New(kit component.Kit) (run.Controller, error) {
 		},
 		Writes:    []string{"pods", "jobs.batch/status", "workloads.scheduling.k8s.io", "podgroups.scheduling.k8s.io"},
 		Workers:   4,
+		Paced:     true,
 		Reconcile: c.reconcile,
 		Reset:     func() { c.podExpectations.Reset(); c.jobExpectations.Reset() },
 	}, nil

@@ -158,7 +158,7 @@ func toleratesTaint(pod *corev1.Pod, t *corev1.Taint) (ok bool, seconds *int64) 
 func (c *Controller) evictPods(ctx context.Context, node *corev1.Node, health Health, now time.Time) (time.Duration, error) {
 	var next time.Duration
 	taints := c.withTimeAdded(node, now)
-	for _, pod := range c.podsOn(node.Name) {
+	for _, pod := range c.pods.ListOnNode(node.Name) {
 		if c.options.KeepPods && pod.DeletionTimestamp == nil {
 			continue
 		}
@@ -204,7 +204,7 @@ func (c *Controller) deletePod(ctx context.Context, pod *corev1.Pod, v Verdict) 
 // markPodsNotReady sets the Ready condition of a lost node's pods to false, so
 // that services drop them before they are evicted.
 func (c *Controller) markPodsNotReady(ctx context.Context, node *corev1.Node) error {
-	for _, pod := range c.podsOn(node.Name) {
+	for _, pod := range c.pods.ListOnNode(node.Name) {
 		if !pods.Ready(pod) || pods.Finished(pod) {
 			continue
 		}

@@ -49,7 +49,7 @@ type loss struct {
 func (c *Controller) fenceNode(ctx context.Context, node *corev1.Node, peers []member.Peer) (Health, time.Duration, error) {
 	d := c.fencing.LeaseTime
 	fenced := func(p *corev1.Pod) bool { return rule.OnRecord(p) == rule.Stop }
-	if d == 0 || c.fencing.Losses == nil || member.Find(peers, node.Name) == nil || !slices.ContainsFunc(c.podsOn(node.Name), fenced) {
+	if d == 0 || c.fencing.Losses == nil || member.Find(peers, node.Name) == nil || !slices.ContainsFunc(c.pods.ListOnNode(node.Name), fenced) {
 		return Lost, 0, nil
 	}
 	c.mu.Lock()

@@ -9,6 +9,7 @@ package nodelifecycle
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,15 +22,14 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	coordlisters "k8s.io/client-go/listers/coordination/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
-	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/controllers/pods"
 	"skein.dev/skein/controllers/run"
 )
 
 const (
-	nodeIndex = "node"
 	// evictionBurst is how many nodes may begin to evict their pods at once.
 	evictionBurst = 3
 	// leaseGracePeriod is the time after which a node that is no peer of the
@@ -59,7 +59,7 @@ type Controller struct {
 	options         Options
 	nodes           corelisters.NodeLister
 	leases          coordlisters.LeaseLister
-	pods            cache.SharedIndexInformer
+	pods            *pods.Index
 	expectations    *run.Expectations
 	evictionLimiter *rate.Limiter // one token for each node that gets its first evicting taint
 	massLossChanged chan struct{} // holds a value when the result of [MassLoss] has changed
@@ -90,20 +90,21 @@ type report struct {
 func New(kit component.Kit, members member.View, f Fencing, o Options) (run.Controller, error) {
 	core := kit.Informers.Core().V1()
 	leases := kit.Informers.Coordination().V1().Leases()
+	index, err := pods.NewIndex(core.Pods().Informer())
+	if err != nil {
+		return run.Controller{}, err
+	}
 	c := &Controller{
 		kit: kit, members: members, fencing: f, options: o,
-		nodes: core.Nodes().Lister(), pods: core.Pods().Informer(), leases: leases.Lister(),
+		nodes: core.Nodes().Lister(), pods: index, leases: leases.Lister(),
 		expectations: run.NewExpectations(core.Nodes().Informer()), evictionLimiter: rate.NewLimiter(rate.Limit(o.EvictionRate), evictionBurst), massLossChanged: make(chan struct{}, 1),
 	}
 	c.resetState()
-	if err := run.IndexBy(c.pods, nodeIndex, nodeOf); err != nil {
-		return run.Controller{}, err
-	}
 	return run.Controller{
 		Name: "node-lifecycle-controller",
 		Reads: []run.Source{
 			{Informer: core.Nodes().Informer()},
-			{Informer: c.pods, Keys: keysOfPod, Changed: podChanged},
+			{Informer: core.Pods().Informer(), Keys: c.keysOfPod, Changed: podChanged},
 			{Informer: leases.Informer(), Keys: keysOfLease},
 		},
 		Writes:    []string{"nodes", "nodes/status", "pods", "pods/status"},
@@ -122,19 +123,21 @@ func (c *Controller) resetState() {
 	c.expectations.Reset()
 }
 
-func nodeOf(obj any) []string {
-	if p, ok := obj.(*corev1.Pod); ok && p.Spec.NodeName != "" {
-		return []string{p.Spec.NodeName}
-	}
-	return nil
-}
-
-func keysOfPod(obj any) []run.Key {
-	names := nodeOf(obj)
-	if len(names) == 0 {
+// keysOfPod returns the pod's node, unless that is ready and evicts nothing: then its pods do not matter.
+func (c *Controller) keysOfPod(obj any) []run.Key {
+	p, ok := obj.(*corev1.Pod)
+	if !ok {
 		return nil
 	}
-	return []run.Key{{Name: names[0]}}
+	node, err := c.nodes.Get(p.Spec.NodeName)
+	if err != nil || isReady(node) && !slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Effect == corev1.TaintEffectNoExecute }) {
+		return nil
+	}
+	return []run.Key{{Name: node.Name}}
+}
+
+func isReady(node *corev1.Node) bool {
+	return conditionStatus(node, corev1.NodeReady) == corev1.ConditionTrue
 }
 
 // podChanged drops updates of a pod's status.
@@ -153,25 +156,42 @@ func keysOfLease(obj any) []run.Key {
 	return []run.Key{{Name: l.Name}}
 }
 
-// watchMembership adds all nodes to the queue when the membership changes, and
+// watchMembership adds the nodes of the peers that have changed or are in trouble to the queue, and all nodes
 // when evictions stop or start again for all of them.
 func (c *Controller) watchMembership(ctx context.Context, add func(run.Key)) error {
+	var were []member.Peer
 	for {
 		changed := c.members.Changed()
-		all, err := c.nodes.List(labels.Everything())
-		if err != nil {
-			return fmt.Errorf("list nodes: %w", err)
+		peers := c.members.Peers()
+		for _, name := range listConcerned(were, peers, time.Now()) {
+			add(run.Key{Name: string(name)})
 		}
-		for _, n := range all {
-			add(run.Key{Name: n.Name})
-		}
+		were = peers
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
 		case <-c.massLossChanged:
+			all, _ := c.nodes.List(labels.Everything()) // a lister over a store never fails
+			for _, key := range run.KeysOf(all) {
+				add(key)
+			}
 		}
 	}
+}
+
+// listConcerned returns the peers that have come, gone or changed their role, and those that are or were in trouble.
+func listConcerned(were, are []member.Peer, now time.Time) (names []member.Name) {
+	for _, both := range [][2][]member.Peer{{were, are}, {are, were}} {
+		for i := range both[0] {
+			p := &both[0][i]
+			other := member.Find(both[1], string(p.Name))
+			if other == nil || other.Worker != p.Worker || other.ServerID != p.ServerID || healthOf(p, now) != Reachable {
+				names = append(names, p.Name)
+			}
+		}
+	}
+	return names
 }
 
 func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration, error) {
@@ -300,13 +320,7 @@ func roleLabels(p *member.Peer) (now, before string) {
 // label from the membership. Taints that evict are removed while most nodes are
 // in trouble, and added at a limited rate.
 func (c *Controller) updateTaints(ctx context.Context, node *corev1.Node, peers []member.Peer, now time.Time) (*corev1.Node, time.Duration, error) {
-	all, err := c.nodes.List(labels.Everything())
-	if err != nil {
-		return node, 0, fmt.Errorf("list nodes: %w", err)
-	}
-	execute := !MassLoss(all, peers, c.options.MassLossShare, now)
-	c.recordMassLoss(!execute)
-	want := Taints(node, execute, now)
+	want := Taints(node, !c.checkMassLoss(node, peers, now), now)
 	var wait time.Duration
 	if !hasEvictingTaint(node.Spec.Taints) && hasEvictingTaint(want) {
 		if r := c.evictionLimiter.ReserveN(now, 1); r.DelayFrom(now) > 0 {
@@ -336,30 +350,25 @@ func (c *Controller) updateTaints(ctx context.Context, node *corev1.Node, peers 
 	return got, wait, nil
 }
 
-// recordMassLoss has all nodes reconciled when evictions stop or start again:
-// no event of their own would tell them.
-func (c *Controller) recordMassLoss(lost bool) {
+// checkMassLoss returns [MassLoss], and has all nodes reconciled when evictions stop or start again: no event of
+// their own would tell them. A node that is ready cannot have begun one, so the others are not looked at for it.
+func (c *Controller) checkMassLoss(node *corev1.Node, peers []member.Peer, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if !c.massLoss && isReady(node) {
+		return false
+	}
+	all, _ := c.nodes.List(labels.Everything()) // a lister over a store never fails
+	lost := MassLoss(all, peers, c.options.MassLossShare, now)
 	if c.massLoss == lost {
-		return
+		return lost
 	}
 	c.massLoss = lost
 	select {
 	case c.massLossChanged <- struct{}{}:
 	default:
 	}
-}
-
-func (c *Controller) podsOn(node string) []*corev1.Pod {
-	objs := run.ByIndex(c.pods, nodeIndex, node)
-	out := make([]*corev1.Pod, 0, len(objs))
-	for _, o := range objs {
-		if p, ok := o.(*corev1.Pod); ok {
-			out = append(out, p)
-		}
-	}
-	return out
+	return lost
 }
 
 // minPositive returns the shortest duration that is not zero.

@@ -60,6 +60,7 @@ func New(kit component.Kit, threshold int) (run.Controller, error) {
 		Writes:    []string{"pods", "pods/status"},
 		Workers:   1,
 		Timeout:   time.Minute,
+		Paced:     true,
 		Reconcile: c.reconcile,
 		Reset:     c.resetState,
 	}, nil

@@ -2,28 +2,19 @@ package pods
 
 import (
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	corelisters "k8s.io/client-go/listers/core/v1"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/net"
 
+	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/run"
 )
 
-// ServiceKeys maps a pod to the services that select it.
-func ServiceKeys(services corelisters.ServiceLister) func(any) []run.Key {
-	return func(obj any) []run.Key {
-		pod, ok := obj.(*corev1.Pod)
-		if !ok {
-			return nil
-		}
-		all, err := services.Services(pod.Namespace).List(labels.Everything())
-		if err != nil { // a lister over a store never fails
-			return nil
-		}
-		var keys []run.Key
-		for _, s := range all {
-			if len(s.Spec.Selector) > 0 && labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(pod.Labels)) {
+// ServiceKeys maps a pod to the services that select it. Their informer needs [component.IndexSelectors].
+func ServiceKeys(services cache.Indexer) func(any) []run.Key {
+	return func(obj any) (keys []run.Key) {
+		if pod, ok := obj.(*corev1.Pod); ok {
+			for _, s := range component.ListSelecting(services, pod) {
 				keys = append(keys, run.Key{Namespace: s.Namespace, Name: s.Name})
 			}
 		}

@@ -98,6 +98,7 @@ func New(kit component.Kit, md metadata.Interface, serves func(schema.GroupResou
 	}
 	return run.Controller{
 		Name: "resourcequota-controller", Reads: reads, Writes: []string{"resourcequotas/status"}, Workers: 4,
+		Paced:     true,
 		Reconcile: c.reconcile, Reset: c.schedule.resetCounts,
 	}, nil
 }

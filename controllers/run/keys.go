@@ -124,6 +124,16 @@ func ByIndex(inf cache.SharedIndexInformer, name, value string) []any {
 	return got
 }
 
+// KeysByIndex returns the keys of the objects that [ByIndex] does.
+func KeysByIndex(inf cache.SharedIndexInformer, name, value string) (keys []Key) {
+	for _, obj := range ByIndex(inf, name, value) {
+		if key, ok := KeyOf(obj); ok {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
 func addIndex(inf cache.SharedIndexInformer, name string, f cache.IndexFunc) error {
 	if _, ok := inf.GetIndexer().GetIndexers()[name]; ok {
 		return nil

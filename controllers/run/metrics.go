@@ -32,17 +32,17 @@ type work struct {
 func newQueueMetrics() *queueMetrics {
 	name, buckets := []string{"name"}, prometheus.ExponentialBuckets(10e-9, 10, 10)
 	counter := func(metric, help string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "workqueue_" + metric, Help: help}, name)
+		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: metric, Help: help}, name)
 	}
 	histogram := func(metric, help string) *prometheus.HistogramVec {
-		return prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "workqueue_" + metric, Help: help, Buckets: buckets}, name)
+		return prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: metric, Help: help, Buckets: buckets}, name)
 	}
 	return &queueMetrics{
 		depth:      prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "workqueue_depth", Help: "Current depth of workqueue"}, name),
-		adds:       counter("adds_total", "Total number of adds handled by workqueue"),
-		retries:    counter("retries_total", "Total number of retries handled by workqueue"),
-		waited:     histogram("queue_duration_seconds", "How long in seconds an item stays in workqueue before being requested."),
-		worked:     histogram("work_duration_seconds", "How long in seconds processing an item from workqueue takes."),
+		adds:       counter("workqueue_adds_total", "Total number of adds handled by workqueue"),
+		retries:    counter("workqueue_retries_total", "Total number of retries handled by workqueue"),
+		waited:     histogram("workqueue_queue_duration_seconds", "How long in seconds an item stays in workqueue before being requested."),
+		worked:     histogram("workqueue_work_duration_seconds", "How long in seconds processing an item from workqueue takes."),
 		unfinished: map[*work]bool{},
 	}
 }

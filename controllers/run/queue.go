@@ -135,7 +135,7 @@ func (q *queue) processNextItem(ctx context.Context, b *workerDeadline) bool {
 	if shutdown {
 		return false
 	}
-	defer q.keys.Done(key)
+	defer q.releaseKey(key, time.Now())
 	defer q.metrics.beginWork(q.c.Name)()
 	if ctx.Err() != nil {
 		return true
@@ -152,6 +152,16 @@ func (q *queue) processNextItem(ctx context.Context, b *workerDeadline) bool {
 	b.clearDeadline()
 	q.requeueKey(ctx, key, after, err, panicked)
 	return true
+}
+
+// releaseKey lets the workqueue hand a key out again, whose reconcile has begun at that time.
+func (q *queue) releaseKey(key Key, began time.Time) {
+	const restFactor, minRest, maxRest = 4, 20 * time.Millisecond, time.Second
+	if rest := restFactor * time.Since(began); q.c.Paced && rest >= minRest {
+		time.AfterFunc(min(rest, maxRest), func() { q.keys.Done(key) })
+		return
+	}
+	q.keys.Done(key)
 }
 
 // requeueKey decides when a key is reconciled again.

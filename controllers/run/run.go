@@ -54,6 +54,10 @@ type Controller struct {
 	Workers int
 	// Timeout bounds one reconcile; 0 means 15 s.
 	Timeout time.Duration
+	// Paced has a key rest after a reconcile for some times as long as that took, a second at most. It is for
+	// reconciles that cost as much for one change as for many: in a burst they take the changes together, and a
+	// fraction of a core.
+	Paced bool
 	// Reconcile brings the actual state closer to the one that the key's object
 	// asks for. It is called again after the returned duration unless that is
 	// zero, with back-off after an error, and whenever a source changes. It is

@@ -272,3 +272,30 @@ func TestRunStartsAgainForALaterEpoch(t *testing.T) {
 		}
 	}
 }
+
+func TestAPacedKeyTakesABurstOfChangesTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reconciled, changed, shown atomic.Int64
+		start(t, run.Config{Controllers: []run.Controller{{
+			Name: "paced", Paced: true,
+			Feed: func(_ context.Context, add func(run.Key)) error {
+				for range 1000 {
+					changed.Add(1)
+					add(run.Key{Name: "busy"})
+					time.Sleep(time.Millisecond)
+				}
+				return nil
+			},
+			Reconcile: func(context.Context, run.Key) (time.Duration, error) {
+				reconciled.Add(1)
+				shown.Store(changed.Load())
+				time.Sleep(10 * time.Millisecond)
+				return 0, nil
+			},
+		}}}, nil)
+		time.Sleep(2 * time.Second)
+		if reconciled.Load() > 22 || shown.Load() != 1000 {
+			t.Errorf("%d reconciles of 10 ms in a second, the last after change %d of 1000", reconciled.Load(), shown.Load())
+		}
+	})
+}

@@ -10,6 +10,7 @@ package volumebinder
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -24,6 +25,7 @@ import (
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 
+	"k8s.io/client-go/tools/cache"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/run"
 )
@@ -31,12 +33,13 @@ import (
 // Controller reconciles claims, whose keys have a namespace, and volumes, whose
 // keys have none.
 type Controller struct {
-	kit                component.Kit
-	claims             corelisters.PersistentVolumeClaimLister
-	volumes            corelisters.PersistentVolumeLister
-	classes            storagelisters.StorageClassLister
-	claimExpectations  *run.Expectations
-	volumeExpectations *run.Expectations
+	kit                           component.Kit
+	claims                        corelisters.PersistentVolumeClaimLister
+	volumes                       corelisters.PersistentVolumeLister
+	claimInformer, volumeInformer cache.SharedIndexInformer
+	classes                       storagelisters.StorageClassLister
+	claimExpectations             *run.Expectations
+	volumeExpectations            *run.Expectations
 
 	mu           sync.Mutex // guards the field below
 	lastMessages map[run.Key]string
@@ -71,6 +74,10 @@ func New(kit component.Kit) (run.Controller, error) {
 	c := &Controller{
 		kit: kit, claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(), classes: storage.StorageClasses().Lister(),
 		claimExpectations: run.NewExpectations(core.PersistentVolumeClaims().Informer()), volumeExpectations: run.NewExpectations(core.PersistentVolumes().Informer()),
+	}
+	c.claimInformer, c.volumeInformer = core.PersistentVolumeClaims().Informer(), core.PersistentVolumes().Informer()
+	if err := errors.Join(run.IndexBy(c.claimInformer, unboundIndex, indexUnbound), run.IndexBy(c.volumeInformer, claimRefIndex, indexByClaimRef)); err != nil {
+		return run.Controller{}, err
 	}
 	c.resetState()
 	return run.Controller{
@@ -113,18 +120,43 @@ func (c *Controller) keysOfVolume(obj any) []run.Key {
 	return append(keys, c.keysOfUnbound(nil)...)
 }
 
-func (c *Controller) keysOfUnbound(any) []run.Key {
-	all, err := c.claims.List(labels.Everything())
-	if err != nil { // a lister over a store never fails
-		return nil
+// unboundIndex has the claims that are not bound under "", claimRefIndex the volumes under the key of their claim
+// and those without one under "".
+const unboundIndex, claimRefIndex = "unbound", "claim-ref"
+
+func indexUnbound(obj any) []string {
+	if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok && claim.Status.Phase != corev1.ClaimBound {
+		return []string{""}
 	}
-	var keys []run.Key
-	for _, claim := range all {
-		if claim.Status.Phase != corev1.ClaimBound {
-			keys = append(keys, run.Key{Namespace: claim.Namespace, Name: claim.Name})
+	return nil
+}
+
+func indexByClaimRef(obj any) []string {
+	if v, ok := obj.(*corev1.PersistentVolume); ok && v.Spec.ClaimRef != nil {
+		return []string{v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name}
+	}
+	return []string{""}
+}
+
+func (c *Controller) keysOfUnbound(any) []run.Key {
+	return run.KeysByIndex(c.claimInformer, unboundIndex, "")
+}
+
+// listCandidates returns the volumes that the claim could be bound to.
+func (c *Controller) listCandidates(claim *corev1.PersistentVolumeClaim) (all []*corev1.PersistentVolume) {
+	if claim.Spec.VolumeName != "" {
+		if v, err := c.volumes.Get(claim.Spec.VolumeName); err == nil {
+			all = append(all, v)
+		}
+		return all
+	}
+	// The free ones first: one that is given to the claim meanwhile is then in both lists rather than in none.
+	for _, ref := range []string{"", claim.Namespace + "/" + claim.Name} {
+		for _, obj := range run.ByIndex(c.volumeInformer, claimRefIndex, ref) {
+			all = append(all, obj.(*corev1.PersistentVolume)) // the informer has no other
 		}
 	}
-	return keys
+	return all
 }
 
 func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration, error) {
@@ -143,11 +175,7 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if err != nil {
 		return 0, fmt.Errorf("read claim: %w", err)
 	}
-	all, err := c.volumes.List(labels.Everything())
-	if err != nil {
-		return 0, fmt.Errorf("list volumes: %w", err)
-	}
-	plan := DecideClaim(claim, all, Classes{ByName: c.findClass, Default: c.defaultClass()})
+	plan := DecideClaim(claim, c.listCandidates(claim), Classes{ByName: c.findClass, Default: c.defaultClass()})
 	if plan.Bind != nil {
 		return 0, c.bindClaim(ctx, plan.Bind, claim)
 	}

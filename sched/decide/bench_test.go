@@ -34,26 +34,44 @@ func pod(name, app, cpu string) *corev1.Pod {
 	return p
 }
 
-// BenchmarkDecide is the whole decide path, assumption and new snapshot
-// included, on 1,000 nodes that already hold 5,000 pods.
+// BenchmarkDecide is the whole decide path, assumption and new snapshot included, for the replicas of 50 workloads
+// in turn. The names are those of the workloads of upstream's scheduler_perf.
 func BenchmarkDecide(b *testing.B) {
-	c := decide.NewCluster()
-	for i := range 1000 {
-		c.SetNode(node(fmt.Sprintf("node-%d", i), fmt.Sprintf("zone-%d", i%3), "32"))
-	}
-	for i := range 5000 {
-		c.SetPod(fmt.Sprintf("node-%d", i%1000), decide.NewPodInfo(pod(fmt.Sprintf("old-%d", i), fmt.Sprintf("app-%d", i%50), "100m")))
-	}
-	i := 0
-	for b.Loop() {
-		p := decide.NewPodInfo(pod(fmt.Sprintf("new-%d", i), fmt.Sprintf("app-%d", i%50), "10m"))
-		d := decide.Pod(c.Snapshot(), p, uint64(i))
-		if d.Node == "" {
-			b.Fatal(d.Message())
-		}
-		c.SetPod(d.Node, p)
-		c.RemovePod(types.UID(fmt.Sprintf("new-%d", i-1000)))
-		i++
+	for _, row := range []struct {
+		name        string
+		nodes, pods int
+		shape       func(app string) podLine
+	}{
+		{"SchedulingBasic", 1000, 5000, nil},
+		{"SchedulingBasic", 5000, 100000, nil},
+		{"TopologySpreading", 5000, 100000, func(app string) podLine { return podLine{App: app, Spread: []string{"zone"}} }},
+		{"SchedulingPodAntiAffinity", 5000, 100000, func(app string) podLine { return podLine{App: app, Away: []string{app + "/host"}} }},
+	} {
+		b.Run(fmt.Sprintf("%s/%dNodes_%dPods", row.name, row.nodes, row.pods), func(b *testing.B) {
+			c := decide.NewCluster()
+			for i := range row.nodes {
+				c.SetNode(node(fmt.Sprintf("node-%d", i), fmt.Sprintf("zone-%d", i%3), "32"))
+			}
+			for i := range row.pods {
+				c.SetPod(fmt.Sprintf("node-%d", i%row.nodes), decide.NewPodInfo(pod(fmt.Sprintf("old-%d", i), fmt.Sprintf("app-%d", i%50), "100m")))
+			}
+			for i := 0; b.Loop(); i++ {
+				name, app := fmt.Sprintf("new-%d", i), fmt.Sprintf("app-%d", i%50)
+				object := pod(name, app, "10m")
+				if row.shape != nil {
+					shaped := row.shape(app).object(name)
+					object.Spec.Affinity, object.Spec.TopologySpreadConstraints = shaped.Spec.Affinity, shaped.Spec.TopologySpreadConstraints
+				}
+				p := decide.NewPodInfo(object)
+				d := decide.Pod(c.Snapshot(), p, uint64(i))
+				if d.Node == "" {
+					b.Fatal(d.Message())
+				}
+				c.SetPod(d.Node, p)
+				c.RemovePod(types.UID(fmt.Sprintf("new-%d", i-1000)))
+			}
+			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "decisions/s")
+		})
 	}
 }
 

@@ -3,14 +3,15 @@
 //
 // Its invariant: it is pure. The same snapshot, pod and seed give the same
 // decision, a snapshot never changes, and no decision overcommits a node by what
-// the snapshot knows.
+// the snapshot knows. The snapshots of one cluster share their tallies, so only one of them
+// may be asked at a time.
 package decide
 
 // Decision is the result for one pod.
 type Decision struct {
 	// Node is the chosen node, "" if none fits.
 	Node string
-	// Feasible is the number of nodes that fit.
+	// Feasible is the number of nodes that were found to fit.
 	Feasible int
 	// Refusals has the reason of each node that does not fit, in the order of
 	// node names. It is complete only when no node fits.
@@ -94,15 +95,8 @@ func Pod(s *Snapshot, p *PodInfo, seed uint64) Decision {
 	if d.Blocked != "" || len(s.nodes) == 0 {
 		return d
 	}
-	filters := newFilters(s, p)
-	feasible := make([]*Node, 0, len(s.nodes))
-	for _, n := range s.nodes {
-		if r, ok := filters.filterWithNominated(n, p); !ok {
-			d.Refusals = append(d.Refusals, r)
-			continue
-		}
-		feasible = append(feasible, n)
-	}
+	var feasible []*Node
+	feasible, d.Refusals = newFilters(s, p).findFeasible(s, p, seed)
 	if p.Devices != nil && p.Devices.Failure() != "" {
 		return Decision{Nodes: d.Nodes, Blocked: p.Devices.Failure()}
 	}
@@ -115,7 +109,9 @@ func Pod(s *Snapshot, p *PodInfo, seed uint64) Decision {
 
 // NewJudge returns a function that gives the reasons why a node of s does not fit p, nil if it does.
 func NewJudge(s *Snapshot, p *PodInfo) func(*Node) []string {
-	filters := newFilters(s, p)
+	own := *s
+	own.tallies = &tallies{} // the function may be called after later snapshots were asked
+	filters := newFilters(&own, p)
 	return func(n *Node) []string {
 		r, _ := filters.filterNode(n)
 		return r.Reasons
@@ -130,7 +126,7 @@ func chooseNode(s *Snapshot, p *PodInfo, feasible []*Node, seed uint64) *Node {
 			return n
 		}
 	}
-	return bestNode(s, p, p.profile().sampleNodes(feasible, len(s.nodes), seed), seed)
+	return bestNode(s, p, feasible, seed)
 }
 
 // activeFilters are the filters of the rules that may refuse a node for one pod.

@@ -147,7 +147,7 @@ func TestPodsOfOneServiceAreSpreadWhateverElseTheirLabelsSay(t *testing.T) {
 	for i := range 4 {
 		c.SetNode(node(fmt.Sprintf("n%d", i), "z", "8"))
 	}
-	selector := labels.SelectorFromSet(labels.Set{"serves": "web"})
+	selector := labels.Set{"serves": "web"}
 	used := map[string]bool{}
 	for i := range 4 {
 		p := decide.NewPodInfo(with(pod(fmt.Sprintf("p%d", i), fmt.Sprintf("app%d", i), "100m"), func(p *corev1.Pod) { p.Labels["serves"] = "web" }))

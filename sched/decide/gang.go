@@ -138,7 +138,6 @@ type trial struct {
 
 func newTrial(s *Snapshot, g Gang, domain *topologyDomain) *trial {
 	own := *s
-	own.nodes = slices.Clone(s.nodes)
 	t := &trial{snapshot: &own}
 	for _, p := range g.Pods {
 		member := *p
@@ -240,16 +239,14 @@ func (t *trial) removeVictims(victims []*PodInfo, budgets []Budget) {
 // editNodes replaces the nodes that are concerned by edited copies.
 func (t *trial) editNodes(concerned func(*Node) bool, edit func(*Node)) {
 	s := t.snapshot
-	s.withAffinityPods = nil
+	s.nodes = slices.Clone(s.nodes) // tallies keep the list that they have counted
 	for i, n := range s.nodes {
 		if concerned(n) {
 			n = n.mutableCopy()
 			n.original = nil // it is the snapshot's own from now on
 			edit(n)
+			s.podsWithTerms += n.podsWithTerms - s.nodes[i].podsWithTerms
 			s.nodes[i] = n
-		}
-		if n.podsWithTerms > 0 {
-			s.withAffinityPods = append(s.withAffinityPods, n)
 		}
 	}
 }

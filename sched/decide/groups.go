@@ -2,6 +2,7 @@ package decide
 
 import (
 	"maps"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -43,41 +44,65 @@ func groupOf(p *corev1.Pod) string {
 	return b.String()
 }
 
-// groupIndex counts the bound pods of each group, by namespace and name of the
-// group.
-type groupIndex map[string]map[string]*replicaGroup
+// groupIndex has the groups of bound pods, by name and by each of their labels.
+type groupIndex struct {
+	byName  map[string]*replicaGroup
+	byLabel map[namespacedLabel]map[string]bool
+}
+
+type namespacedLabel struct{ namespace, key, value string }
 
 type replicaGroup struct {
 	labels labels.Set
 	pods   int
 }
 
+func newGroupIndex() groupIndex {
+	return groupIndex{map[string]*replicaGroup{}, map[namespacedLabel]map[string]bool{}}
+}
+
 func (x groupIndex) countPod(p *PodInfo, sign int) {
-	ns := p.Object.Namespace
-	g := x[ns][p.Group]
+	g := x.byName[p.Group]
 	if g == nil {
-		if x[ns] == nil {
-			x[ns] = map[string]*replicaGroup{}
-		}
 		g = &replicaGroup{labels: groupLabels(p.Object)}
-		x[ns][p.Group] = g
+		x.byName[p.Group] = g
+		for key, value := range g.labels {
+			l := namespacedLabel{p.Object.Namespace, key, value}
+			if x.byLabel[l] == nil {
+				x.byLabel[l] = map[string]bool{}
+			}
+			x.byLabel[l][p.Group] = true
+		}
 	}
 	if g.pods += sign; g.pods > 0 {
 		return
 	}
-	if delete(x[ns], p.Group); len(x[ns]) == 0 {
-		delete(x, ns)
+	delete(x.byName, p.Group)
+	for key, value := range g.labels {
+		l := namespacedLabel{p.Object.Namespace, key, value}
+		if delete(x.byLabel[l], p.Group); len(x.byLabel[l]) == 0 {
+			delete(x.byLabel, l)
+		}
 	}
 }
 
-// GroupsMatching returns the groups of bound pods in a namespace that the
-// selector matches.
-func (c *Cluster) GroupsMatching(namespace string, selector labels.Selector) []string {
-	var out []string
-	for name, g := range c.groups[namespace] {
-		if selector.Matches(g.labels) {
-			out = append(out, name)
+// GroupsMatching returns the groups of bound pods in a namespace that have these labels, sorted.
+func (c *Cluster) GroupsMatching(namespace string, selector labels.Set) (all []string) {
+	var fewest map[string]bool
+	for key, value := range selector {
+		have := c.groups.byLabel[namespacedLabel{namespace, key, value}]
+		if have == nil {
+			return nil
+		}
+		if fewest == nil || len(have) < len(fewest) {
+			fewest = have
 		}
 	}
-	return out
+	for name := range fewest {
+		if labels.ValidatedSetSelector(selector).Matches(c.groups.byName[name].labels) {
+			all = append(all, name)
+		}
+	}
+	slices.Sort(all)
+	return all
 }

@@ -51,7 +51,7 @@ func TestPodsWithoutLabelsAreSpreadWithTheirControllersOthers(t *testing.T) {
 }
 
 func TestGroupEndsWithItsLastPod(t *testing.T) {
-	c, web := NewCluster(), labels.SelectorFromSet(labels.Set{"app": "web"})
+	c, web := NewCluster(), labels.Set{"app": "web"}
 	for _, name := range []string{"web-1", "web-2", "db-1"} {
 		app, _, _ := strings.Cut(name, "-")
 		c.SetPod("n1", NewPodInfo(labelled("default", name, map[string]string{"app": app})))
@@ -65,7 +65,7 @@ func TestGroupEndsWithItsLastPod(t *testing.T) {
 			t.Errorf("after the end of %s web has the groups %q, want %d", step.gone, got, step.left)
 		}
 	}
-	if len(c.groups) != 0 {
+	if len(c.groups.byName)+len(c.groups.byLabel) != 0 {
 		t.Errorf("the index keeps %v", c.groups)
 	}
 }

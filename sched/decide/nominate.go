@@ -87,7 +87,9 @@ func (n *Node) addPod(p *PodInfo) {
 
 func (n *Node) removePod(p *PodInfo) {
 	n.pods = slices.DeleteFunc(n.pods, func(x *PodInfo) bool { return x == p })
-	n.countPod(p, -1)
+	if n.countPod(p, -1); len(p.ports) == 0 {
+		return
+	}
 	n.ports = nil
 	for _, p := range n.pods {
 		n.ports = append(n.ports, p.ports...)

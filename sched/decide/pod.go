@@ -52,6 +52,7 @@ type PodInfo struct {
 	// spread with them as with its own Group.
 	ServiceGroups []string
 
+	labelHashes     labelHashes
 	claims          []string        // names of the pod's claims
 	domain          *topologyDomain // the one that is tried for the pod's gang
 	ports           []hostPort
@@ -76,8 +77,9 @@ const (
 func NewPodInfo(p *corev1.Pod) *PodInfo {
 	out := &PodInfo{
 		Object: p, Requests: resourcesFromList(RequestsOf(p)), Group: groupOf(p), claims: attachment.ClaimNames(p), ports: hostPortsOf(p),
-		requiredNodes: nodeaffinity.GetRequiredNodeAffinity(p), PodGroup: PodGroupOf(p), StartBy: StartBy(p),
+		requiredNodes: nodeaffinity.GetRequiredNodeAffinity(p), PodGroup: PodGroupOf(p), StartBy: StartBy(p), labelHashes: hashLabels(p.Labels),
 	}
+	out.labelHashes = append(out.labelHashes, hashLabel("", out.Group))
 	out.hasNodeAffinity = len(p.Spec.NodeSelector) > 0
 	if p.Spec.Priority != nil {
 		out.Priority = *p.Spec.Priority

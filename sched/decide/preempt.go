@@ -48,12 +48,12 @@ func Preempt(s *Snapshot, p *PodInfo, d Decision, budgets []Budget) Preemption {
 		return Preemption{Message: why}
 	}
 	count := map[string]int{}
-	filters := newFilters(s, p)
+	filters, isTooSmall := newFilters(s, p), newSizeFilter(p)
 	var best *victimSet
 	tried, limit, indivisible := 0, p.profile().countCandidates(len(s.nodes)), s.listIndivisible(p)
 	for _, r := range d.Refusals {
 		n := s.Node(r.Node)
-		if n == nil || !mayPreemptionHelp(r) || n.isTooSmallFor(p) {
+		if n == nil || !mayPreemptionHelp(r) || isTooSmall(n) {
 			count[reasonNotHelpful]++
 			continue
 		}
@@ -125,11 +125,13 @@ func mayPreemptionHelp(r Refusal) bool {
 	}
 }
 
-// isTooSmallFor reports whether p requests more than the whole node has.
-func (n *Node) isTooSmallFor(p *PodInfo) bool {
-	free := *n
-	free.used = Resources{}
-	return !p.profile().DisabledRules[RuleResources] && resourceFilter(nil, p)(&free) != nil
+// newSizeFilter returns a function that reports whether p requests more than a whole node has.
+func newSizeFilter(p *PodInfo) func(*Node) bool {
+	refuse, empty := resourceFilter(nil, p), &Node{}
+	return func(n *Node) bool {
+		empty.allocatable = n.allocatable
+		return !p.profile().DisabledRules[RuleResources] && refuse(empty) != nil
+	}
 }
 
 // victimSet is the deletion of some pods on one node.
@@ -165,12 +167,11 @@ func (all activeFilters) selectVictims(n *Node, p *PodInfo, budgets []Budget) (v
 	c := &victimSet{node: n.Name}
 	for i, group := range [][]*PodInfo{breaking, free} {
 		for _, v := range group {
-			back := rest.mutableCopy()
-			back.addPod(v)
-			if _, ok := all.filterWithNominated(back, p); ok {
-				rest = back
+			rest.addPod(v)
+			if _, ok := all.filterWithNominated(rest, p); ok {
 				continue
 			}
+			rest.removePod(v)
 			c.victims = append(c.victims, v)
 			if i == 0 {
 				c.violations++

@@ -15,7 +15,7 @@ type Profile struct {
 	DisabledRules map[string]bool
 	// Weights replace those of the scorers, by the name of their plugin; 0 turns one off.
 	Weights map[string]int64
-	// PercentageToScore bounds the nodes that are scored, in percent of all; 0: no bound.
+	// PercentageToScore bounds the nodes that are scored, in percent of all; 0: from 50 in small clusters to 5.
 	PercentageToScore int
 
 	// NoPreemption and NoGangPreemption keep pods and gangs from preempting others.
@@ -68,20 +68,6 @@ func (f *Profile) countCandidates(nodes int) int {
 		limit = *f.Candidates
 	}
 	return max(limit.Nodes, nodes*limit.Percentage/100)
-}
-
-// minNodesToScore are scored whatever the percentage is, as upstream does.
-const minNodesToScore = 100
-
-// sampleNodes returns as many of the feasible nodes as the profile wants scored; seed says which.
-func (f *Profile) sampleNodes(feasible []*Node, all int, seed uint64) []*Node {
-	want := max(minNodesToScore, all*f.PercentageToScore/100)
-	if f.PercentageToScore == 0 || want >= len(feasible) {
-		return feasible
-	}
-	sample := rotateBySeed(feasible, seed)[:want]
-	slices.SortFunc(sample, func(a, b *Node) int { return strings.Compare(a.Name, b.Name) })
-	return sample
 }
 
 // rotateBySeed returns a copy of a list that is not empty, beginning at an element that seed chooses.

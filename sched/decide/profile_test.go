@@ -14,7 +14,7 @@ func TestAPercentageOfNodesIsScoredAndEachHasItsTurn(t *testing.T) {
 	}
 	c.SetNode(node("n7", "a", "64"))
 	p := decide.NewPodInfo(pod("web", "web", "1"))
-	for percentage, want := range map[int][2]int{0: {200, 200}, 50: {70, 130}, 1: {25, 75}} { // 1 is raised to 100 nodes
+	for percentage, want := range map[int][2]int{100: {200, 200}, 0: {65, 125}, 50: {70, 130}, 1: {25, 75}} { // 1 is raised to 100 nodes
 		p.Profile = &decide.Profile{PercentageToScore: percentage}
 		found := 0
 		for seed := range uint64(200) {

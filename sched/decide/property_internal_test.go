@@ -70,7 +70,7 @@ func TestSnapshotIsWhatACountFromTheBeginningWouldBe(t *testing.T) {
 			told.Nominate(pods[uid], n)
 		}
 		got, want := followed.Snapshot(), told.Snapshot()
-		if got.Len() != want.Len() || got.zoneCount != want.zoneCount || len(got.withAffinityPods) != len(want.withAffinityPods) {
+		if got.Len() != want.Len() || got.zoneCount != want.zoneCount || got.podsWithTerms != want.podsWithTerms {
 			t.Fatalf("%d nodes in %d zones, want %d in %d", got.Len(), got.zoneCount, want.Len(), want.zoneCount)
 		}
 		for i, n := range got.nodes {

@@ -11,8 +11,9 @@ import (
 // affinityTerm is a parsed inter-pod affinity term.
 type affinityTerm struct {
 	selector   labels.Selector
-	key        string   // topology key
-	namespaces []string // any of these, or
+	demanded   labelHashes // by the selector
+	key        string      // topology key
+	namespaces []string    // any of these, or
 	nsSelector labels.Selector
 }
 
@@ -21,9 +22,6 @@ type weightedTerm struct {
 	affinityTerm
 	weight int64
 }
-
-// topologyDomain is a topology key with one of its values.
-type topologyDomain struct{ key, value string }
 
 func (p *PodInfo) parseInterPodAffinity(a *corev1.Affinity) {
 	if pa := a.PodAffinity; pa != nil {
@@ -52,7 +50,7 @@ func (p *PodInfo) addPreferredTerms(in []corev1.WeightedPodAffinityTerm, sign in
 
 func (p *PodInfo) parseTerm(t *corev1.PodAffinityTerm) affinityTerm {
 	out := affinityTerm{key: t.TopologyKey, namespaces: t.Namespaces, selector: selectorOf(t.LabelSelector)}
-	if t.NamespaceSelector != nil {
+	if out.demanded = hashDemanded(out.selector); t.NamespaceSelector != nil {
 		out.nsSelector = selectorOf(t.NamespaceSelector)
 	} else if len(t.Namespaces) == 0 {
 		out.namespaces = []string{p.Object.Namespace}
@@ -90,117 +88,120 @@ func matchesAllTerms(terms []affinityTerm, s *Snapshot, p *PodInfo) bool {
 	return true
 }
 
-// affinityCounts counts, by topology domain, the pods that decide whether p may
-// run there.
-type affinityCounts struct {
-	affinity             map[topologyDomain]int // pods that match all affinity terms of p
-	affinityTotal        int                    // sum of affinity
-	antiAffinity         map[topologyDomain]int // pods that match an anti-affinity term of p
-	existingAntiAffinity map[topologyDomain]int // pods with an anti-affinity term that matches p
+// signTerms returns the signature of a count that goes by p's own terms.
+func (p *PodInfo) signTerms(kind string) signature {
+	a := p.Object.Spec.Affinity
+	return signature{kind, p.Object.Namespace + "/" + encodeSignature(&corev1.Affinity{PodAffinity: a.PodAffinity, PodAntiAffinity: a.PodAntiAffinity})}
 }
 
-func newAffinityCounts() affinityCounts {
-	return affinityCounts{affinity: map[topologyDomain]int{}, antiAffinity: map[topologyDomain]int{}, existingAntiAffinity: map[topologyDomain]int{}}
+// signLabels returns the signature of a count that goes by the terms of other pods that match p.
+func (p *PodInfo) signLabels(kind string) signature {
+	return signature{kind, p.Object.Namespace + "/" + labels.Set(p.Object.Labels).String()}
 }
 
-// addNode adds sign times the pods of a node.
-func (x *affinityCounts) addNode(s *Snapshot, p *PodInfo, n *Node, sign int) {
+// podCounter adds to c sign times what a pod on the node contributes.
+type podCounter func(c *domainCounts, n *Node, other *PodInfo, sign int)
+
+func (count podCounter) countAll(c *domainCounts, n *Node, sign int) {
 	for _, other := range n.pods {
-		if len(p.affinity) > 0 && matchesAllTerms(p.affinity, s, other) {
-			x.affinityTotal += n.addToDomainCounts(x.affinity, p.affinity, sign)
-		}
-		for i := range p.antiAffinity {
-			if p.antiAffinity[i].matchesPod(s, other) {
-				n.addToDomainCounts(x.antiAffinity, p.antiAffinity[i:i+1], sign)
-			}
+		count(c, n, other, sign)
+	}
+}
+
+// countMatching returns countAll for a counter to which only pods contribute that match one of the terms.
+func (count podCounter) countMatching(terms []affinityTerm) nodeCounter {
+	return func(c *domainCounts, n *Node, sign int) {
+		if slices.ContainsFunc(terms, func(t affinityTerm) bool { return n.labelBits.mayHave(t.demanded) }) {
+			count.countAll(c, n, sign)
 		}
 	}
-	x.addExistingAntiAffinity(s, p, n, sign)
 }
 
-// addExistingAntiAffinity adds sign times the domains that the node's pods keep
-// free of p.
-func (x *affinityCounts) addExistingAntiAffinity(s *Snapshot, p *PodInfo, n *Node, sign int) {
-	if n.podsWithTerms == 0 {
-		return
-	}
-	for _, other := range n.pods {
-		for i := range other.antiAffinity {
-			if other.antiAffinity[i].matchesPod(s, p) {
-				n.addToDomainCounts(x.existingAntiAffinity, other.antiAffinity[i:i+1], sign)
-			}
-		}
+// countWithTerms is countAll for a counter to which only pods with terms contribute.
+func (count podCounter) countWithTerms(c *domainCounts, n *Node, sign int) {
+	if n.podsWithTerms > 0 {
+		count.countAll(c, n, sign)
 	}
 }
 
 // interPodFilter refuses nodes where p's own terms do not hold, or where a bound
 // pod's anti-affinity matches p.
 func interPodFilter(s *Snapshot, p *PodInfo) filter {
-	all := newAffinityCounts()
-	if len(p.affinity) == 0 && len(p.antiAffinity) == 0 {
-		for _, n := range s.withAffinityPods {
-			all.addExistingAntiAffinity(s, p, n, 1)
-		}
-		if len(all.existingAntiAffinity) == 0 {
-			return nil
-		}
-	} else {
-		for _, n := range s.nodes {
-			all.addNode(s, p, n, 1)
-		}
-	}
-	joinsItself := len(p.affinity) > 0 && matchesAllTerms(p.affinity, s, p)
-	whys := map[string][]string{}
-	for _, why := range []string{ReasonPodAffinity, ReasonPodAnti, ReasonPodAntiByOther} {
-		whys[why] = oneReason(why)
+	all := slices.DeleteFunc([]filter{newAffinityFilter(s, p), newAntiAffinityFilter(s, p), newRepelledFilter(s, p)}, func(f filter) bool { return f == nil })
+	if len(all) == 0 {
+		return nil
 	}
 	return func(n *Node) []string {
-		var moved affinityCounts // the difference that the copy's pods make
-		if n.original != nil {
-			moved = newAffinityCounts()
-			moved.addNode(s, p, n.original, -1)
-			moved.addNode(s, p, n, 1)
-		}
-		return whys[all.whyRefused(n, p, moved, joinsItself)]
-	}
-}
-
-// whyRefused returns the reason why p may not run on the node, "" if it may.
-func (x *affinityCounts) whyRefused(n *Node, p *PodInfo, moved affinityCounts, joinsItself bool) string {
-	// The first pod of a group with affinity to itself has no pod to join.
-	first := joinsItself && x.affinityTotal+moved.affinityTotal == 0
-	for i := range p.affinity {
-		v, ok := n.Object.Labels[p.affinity[i].key]
-		at := topologyDomain{p.affinity[i].key, v}
-		if !ok || (!first && x.affinity[at]+moved.affinity[at] == 0) {
-			return ReasonPodAffinity
-		}
-	}
-	for i := range p.antiAffinity {
-		v, ok := n.Object.Labels[p.antiAffinity[i].key]
-		if at := (topologyDomain{p.antiAffinity[i].key, v}); ok && x.antiAffinity[at]+moved.antiAffinity[at] > 0 {
-			return ReasonPodAnti
-		}
-	}
-	for _, closed := range []map[topologyDomain]int{x.existingAntiAffinity, moved.existingAntiAffinity} {
-		for at := range closed {
-			if v, ok := n.Object.Labels[at.key]; ok && v == at.value && x.existingAntiAffinity[at]+moved.existingAntiAffinity[at] > 0 {
-				return ReasonPodAntiByOther
+		for _, f := range all {
+			if why := f(n); why != nil {
+				return why
 			}
 		}
+		return nil
 	}
-	return ""
 }
 
-// addToDomainCounts adds sign to the node's domain of each term and returns the sum
-// of what it added.
-func (n *Node) addToDomainCounts(count map[topologyDomain]int, terms []affinityTerm, sign int) int {
-	sum := 0
-	for i := range terms {
-		if v, ok := n.Object.Labels[terms[i].key]; ok {
-			count[topologyDomain{terms[i].key, v}] += sign
-			sum += sign
-		}
+// newAffinityFilter refuses nodes whose domains lack a pod that matches all of p's affinity terms.
+func newAffinityFilter(s *Snapshot, p *PodInfo) filter {
+	if len(p.affinity) == 0 {
+		return nil
 	}
-	return sum
+	count := podCounter(func(c *domainCounts, n *Node, other *PodInfo, sign int) {
+		if matchesAllTerms(p.affinity, s, other) {
+			for i := range p.affinity {
+				c.addAtNode(n, p.affinity[i].key, sign)
+			}
+		}
+	}).countMatching(p.affinity)
+	counts, joinsItself, why := s.countDomains(p.signTerms("affinity"), count), matchesAllTerms(p.affinity, s, p), oneReason(ReasonPodAffinity)
+	return func(n *Node) []string {
+		moved := count.countDifference(n)
+		first := joinsItself && counts.total+moved.total == 0 // it has no pod to join
+		for i := range p.affinity {
+			v, ok := n.findLabel(p.affinity[i].key)
+			if at := (topologyDomain{p.affinity[i].key, v}); !ok || !first && counts.byDomain[at]+moved.byDomain[at] == 0 {
+				return why
+			}
+		}
+		return nil
+	}
+}
+
+// newAntiAffinityFilter refuses nodes whose domains have a pod that matches an anti-affinity term of p.
+func newAntiAffinityFilter(s *Snapshot, p *PodInfo) filter {
+	if len(p.antiAffinity) == 0 {
+		return nil
+	}
+	return refuseOccupied(s, p.signTerms("anti-affinity"), ReasonPodAnti, podCounter(func(c *domainCounts, n *Node, other *PodInfo, sign int) {
+		for i := range p.antiAffinity {
+			if p.antiAffinity[i].matchesPod(s, other) {
+				c.addAtNode(n, p.antiAffinity[i].key, sign)
+			}
+		}
+	}).countMatching(p.antiAffinity))
+}
+
+// newRepelledFilter refuses nodes whose domains have a pod with an anti-affinity term that matches p.
+func newRepelledFilter(s *Snapshot, p *PodInfo) filter {
+	if s.podsWithTerms == 0 && !s.hasNominations {
+		return nil
+	}
+	return refuseOccupied(s, p.signLabels("repelled"), ReasonPodAntiByOther, podCounter(func(c *domainCounts, n *Node, other *PodInfo, sign int) {
+		for i := range other.antiAffinity {
+			if other.antiAffinity[i].matchesPod(s, p) {
+				c.addAtNode(n, other.antiAffinity[i].key, sign)
+			}
+		}
+	}).countWithTerms)
+}
+
+// refuseOccupied returns a filter that refuses nodes in whose domains something is counted.
+func refuseOccupied(s *Snapshot, sig signature, reason string, count nodeCounter) filter {
+	counts, why := s.countDomains(sig, count), oneReason(reason)
+	return func(n *Node) []string {
+		if counts.sumAtNode(n)+count.countDifference(n).total > 0 {
+			return why
+		}
+		return nil
+	}
 }

@@ -1,22 +1,25 @@
 package decide
 
 import (
+	"fmt"
 	"math"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
 )
 
 // spreadConstraint is a topology spread constraint with its counts for one pod.
 type spreadConstraint struct {
 	*corev1.TopologySpreadConstraint
-	selector  labels.Selector
-	selfMatch int            // 1 if the constraint's selector matches the pod itself
-	podsIn    map[string]int // matching pods per domain
-	minDomain string         // the domain with the fewest pods
-	secondMin int            // the fewest pods in any other domain
+	selector             labels.Selector
+	demanded             labelHashes   // by the selector
+	selfMatch            int           // 1 if the constraint's selector matches the pod itself
+	domains              *domainCounts // the nodes that count
+	pods                 *domainCounts // the matching pods on them
+	lowest, secondLowest int           // the pods of the two emptiest domains
 }
 
 // listSpreadConstraints returns the pod's constraints. A replica that has none, of a Service or of a
@@ -56,7 +59,7 @@ func newSpreadConstraints(s *Snapshot, p *PodInfo, when corev1.UnsatisfiableCons
 				}
 			}
 		}
-		x := spreadConstraint{TopologySpreadConstraint: c, selector: sel, podsIn: map[string]int{}}
+		x := spreadConstraint{TopologySpreadConstraint: c, selector: sel, demanded: hashDemanded(sel)}
 		if sel.Matches(labels.Set(p.Object.Labels)) {
 			x.selfMatch = 1
 		}
@@ -72,27 +75,50 @@ func newSpreadConstraints(s *Snapshot, p *PodInfo, when corev1.UnsatisfiableCons
 // constraints that the pod's node affinity and, if the constraint says so, its
 // tolerations allow.
 func (c *spreadConstraint) countPods(s *Snapshot, p *PodInfo, all []spreadConstraint) {
-	for _, n := range s.nodes {
-		if !hasTopologyKeys(n, all) || !c.countsNode(n, p) {
-			continue
-		}
-		v := n.Object.Labels[c.TopologyKey]
-		c.podsIn[v] += 0 // the domain exists even without pods
-		c.podsIn[v] += c.countMatchingPods(n, p)
+	eligible := corev1.PodSpec{
+		NodeSelector: p.Object.Spec.NodeSelector, Tolerations: p.Object.Spec.Tolerations,
+		TopologySpreadConstraints: []corev1.TopologySpreadConstraint{{TopologyKey: c.TopologyKey, NodeAffinityPolicy: c.NodeAffinityPolicy, NodeTaintsPolicy: c.NodeTaintsPolicy}},
 	}
-	c.secondMin = math.MaxInt
-	lowest := math.MaxInt
-	for v, pods := range c.podsIn {
-		if pods < lowest {
-			c.minDomain, lowest, c.secondMin = v, pods, lowest
-		} else {
-			c.secondMin = min(c.secondMin, pods)
+	if a := p.Object.Spec.Affinity; a != nil {
+		eligible.Affinity = &corev1.Affinity{NodeAffinity: a.NodeAffinity}
+	}
+	for i := range all {
+		eligible.TopologySpreadConstraints = append(eligible.TopologySpreadConstraints, corev1.TopologySpreadConstraint{TopologyKey: all[i].TopologyKey})
+	}
+	nodes := encodeSignature(&eligible)
+	c.domains = s.countDomains(signature{"spread domains", nodes}, func(sum *domainCounts, n *Node, sign int) {
+		if hasTopologyKeys(n, all) && c.countsNode(n, p) {
+			sum.addAtNode(n, c.TopologyKey, sign)
 		}
+	})
+	// Selectors of all and of nothing have the same text.
+	pods := fmt.Sprintf("%s/%s/%t/%s", p.Object.Namespace, c.selector, c.selector.Empty(), nodes)
+	c.pods = s.countDomains(signature{"spread pods", pods}, func(sum *domainCounts, n *Node, sign int) {
+		if matching := c.countMatchingPods(n, p); matching > 0 && hasTopologyKeys(n, all) && c.countsNode(n, p) {
+			sum.addAtNode(n, c.TopologyKey, sign*matching)
+		}
+	})
+}
+
+// findEmptiest notes how many pods the two emptiest domains have.
+func (c *spreadConstraint) findEmptiest() {
+	empty := len(c.domains.byDomain) - len(c.pods.byDomain)
+	if empty >= 2 {
+		return
+	}
+	if c.lowest, c.secondLowest = math.MaxInt, math.MaxInt; empty == 1 {
+		c.lowest = 0
+	}
+	for _, pods := range c.pods.byDomain {
+		c.lowest, c.secondLowest = min(c.lowest, pods), min(c.secondLowest, max(c.lowest, pods))
 	}
 }
 
 // countMatchingPods counts the pods on the node that the constraint selects.
 func (c *spreadConstraint) countMatchingPods(n *Node, p *PodInfo) int {
+	if !n.labelBits.mayHave(c.demanded) {
+		return 0
+	}
 	pods := 0
 	for _, other := range n.pods {
 		o := other.Object
@@ -120,7 +146,7 @@ func (c *spreadConstraint) countsNode(n *Node, p *PodInfo) bool {
 // hasTopologyKeys reports whether the node has the label of every constraint.
 func hasTopologyKeys(n *Node, all []spreadConstraint) bool {
 	for i := range all {
-		if _, ok := n.Object.Labels[all[i].TopologyKey]; !ok {
+		if _, ok := n.findLabel(all[i].TopologyKey); !ok {
 			return false
 		}
 	}
@@ -131,19 +157,15 @@ func hasTopologyKeys(n *Node, all []spreadConstraint) bool {
 // those of the emptiest domain. With fewer domains than minDomains the missing
 // ones count as empty.
 func (c *spreadConstraint) skewWith(n *Node, p *PodInfo, all []spreadConstraint) int {
-	v := n.Object.Labels[c.TopologyKey]
-	here, known := c.podsIn[v]
-	if n.original != nil && known && hasTopologyKeys(n, all) && c.countsNode(n, p) {
+	here, lowest := c.pods.sumAtNode(n), c.lowest
+	if n.original != nil && hasTopologyKeys(n, all) && c.countsNode(n, p) {
+		if here == lowest {
+			lowest = c.secondLowest
+		}
 		here += c.countMatchingPods(n, p) - c.countMatchingPods(n.original, p)
-	}
-	lowest := c.podsIn[c.minDomain]
-	if v == c.minDomain {
-		lowest = c.secondMin
-	}
-	if known {
 		lowest = min(lowest, here)
 	}
-	if len(c.podsIn) == 0 || (c.MinDomains != nil && len(c.podsIn) < int(*c.MinDomains)) {
+	if len(c.domains.byDomain) < int(ptr.Deref(c.MinDomains, 1)) {
 		lowest = 0
 	}
 	return here + c.selfMatch - lowest
@@ -156,11 +178,14 @@ func topologySpreadFilter(s *Snapshot, p *PodInfo) filter {
 	if len(all) == 0 {
 		return nil
 	}
+	for i := range all {
+		all[i].findEmptiest()
+	}
 	missing, skewed := oneReason(ReasonSpreadLabel), oneReason(ReasonSpread)
 	return func(n *Node) []string {
 		for i := range all {
 			c := &all[i]
-			if _, ok := n.Object.Labels[c.TopologyKey]; !ok {
+			if _, ok := n.findLabel(c.TopologyKey); !ok {
 				return missing
 			}
 			if c.skewWith(n, p, all) > int(c.MaxSkew) {

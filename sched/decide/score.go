@@ -8,7 +8,7 @@ import (
 const maxScore = 100
 
 // scorer scores each node from 0 to maxScore in out, which starts at zero. It
-// returns false if it does not distinguish nodes for this pod. The nodes are in the snapshot's order.
+// returns false if it does not distinguish nodes for this pod.
 type scorer struct {
 	plugin string // by whose name a profile gives it another weight
 	weight int64

@@ -3,6 +3,8 @@ package decide
 import (
 	"math"
 	"slices"
+	"strconv"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
@@ -17,36 +19,35 @@ func scoreGroupSpread(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool 
 	if len(groups) == 0 || len(p.Object.Spec.TopologySpreadConstraints) > 0 || p.profile().DefaultConstraints != nil {
 		return false
 	}
-	perZone := map[string]int{}
-	most, any, next := 0, false, 0
-	for _, n := range s.nodes {
-		c := n.countGroupPods(groups)
-		any = any || c > 0
-		perZone[n.Zone] += c
-		if next < len(nodes) && nodes[next] == n {
-			out[next] = int64(c)
-			next++
-		}
-	}
-	if !any {
+	countPods := newGroupCounter(groups)
+	counts := s.countDomains(signature{"groups", strings.Join(groups, "\n")}, func(c *domainCounts, n *Node, sign int) {
+		c.addToDomain(topologyDomain{value: n.Zone}, sign*countPods(n))
+	})
+	if counts.total == 0 {
 		return false
 	}
-	mostZone := 0
+	most, mostZone, inZone := 0, 0, make([]int, len(nodes))
+	byZone := make(map[string]int, len(counts.byDomain))
+	for at, pods := range counts.byDomain {
+		byZone[at.value] = pods
+	}
 	for i, n := range nodes {
-		most, mostZone = max(most, int(out[i])), max(mostZone, perZone[n.Zone])
+		if inZone[i] = byZone[n.Zone]; inZone[i] > 0 {
+			out[i] = int64(countPods(n))
+		}
+		most, mostZone = max(most, int(out[i])), max(mostZone, inZone[i])
 	}
 	top := int64(maxScore)
 	if p.preferredNodes != nil || len(p.preferredTerms) > 0 {
 		top /= 2
 	}
-	for i, n := range nodes {
+	for i := range nodes {
 		byNode := top * (int64(most) - out[i]) / int64(max(most, 1))
 		if s.zoneCount < 2 {
 			out[i] = byNode
 			continue
 		}
-		byZone := top * int64(mostZone-perZone[n.Zone]) / int64(max(mostZone, 1))
-		out[i] = (byNode + 2*byZone) / 3
+		out[i] = (byNode + 2*(top*int64(mostZone-inZone[i])/int64(max(mostZone, 1)))) / 3
 	}
 	return true
 }
@@ -59,13 +60,20 @@ func (p *PodInfo) spreadGroups() []string {
 	return append(slices.Clone(p.ServiceGroups), p.Group)
 }
 
-// countGroupPods counts the node's pods of the groups.
-func (n *Node) countGroupPods(groups []string) int {
-	pods := 0
-	for _, g := range groups {
-		pods += n.groups[g]
+// newGroupCounter returns a function that counts a node's pods of the groups.
+func newGroupCounter(groups []string) func(*Node) int {
+	hashes := make(labelHashes, len(groups))
+	for i, g := range groups {
+		hashes[i] = hashLabel("", g)
 	}
-	return pods
+	return func(n *Node) (pods int) {
+		for i, g := range groups {
+			if n.labelBits.mayHave(hashes[i : i+1]) {
+				pods += n.groups[g]
+			}
+		}
+		return pods
+	}
 }
 
 // scoreTopologySpread prefers nodes that keep the skew of ScheduleAnyway
@@ -81,7 +89,7 @@ func scoreTopologySpread(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bo
 			c := &all[j]
 			// Where there are many domains each has few pods: without the
 			// weight, zones would always outvote host names.
-			sum += float64(c.podsIn[n.Object.Labels[c.TopologyKey]])*math.Log(float64(len(c.podsIn)+2)) + float64(c.MaxSkew-1)
+			sum += float64(c.pods.sumAtNode(n))*math.Log(float64(len(c.domains.byDomain)+2)) + float64(c.MaxSkew-1)
 		}
 		out[i] = int64(sum * 100)
 		if !hasTopologyKeys(n, all) {
@@ -96,50 +104,35 @@ func scoreTopologySpread(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bo
 // of bound pods that match it. A required affinity term of a bound pod counts as
 // one of weight 1, or as the profile says.
 func scoreInterPodAffinity(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool {
-	if len(p.preferredTerms) == 0 && (len(s.withAffinityPods) == 0 || p.profile().IgnoreTermsOfBoundPods) {
+	if len(p.preferredTerms) == 0 && (s.podsWithTerms == 0 || p.profile().IgnoreTermsOfBoundPods) {
 		return false
 	}
-	hardWeight := ptr.Deref(p.profile().HardAffinityWeight, 1)
-	sum := map[topologyDomain]int64{}
-	add := func(n *Node, t *affinityTerm, weight int64) {
-		if v, ok := n.Object.Labels[t.key]; ok {
-			sum[topologyDomain{t.key, v}] += weight
+	addMatching := func(c *domainCounts, n *Node, terms []weightedTerm, to *PodInfo, sign int) {
+		for i := range terms {
+			if terms[i].matchesPod(s, to) {
+				c.addAtNode(n, terms[i].key, sign*int(terms[i].weight))
+			}
 		}
 	}
+	own, hardWeight := &domainCounts{}, int(ptr.Deref(p.profile().HardAffinityWeight, 1))
 	if len(p.preferredTerms) > 0 {
-		for _, n := range s.nodes {
-			for _, other := range n.pods {
-				for i := range p.preferredTerms {
-					if p.preferredTerms[i].matchesPod(s, other) {
-						add(n, &p.preferredTerms[i].affinityTerm, p.preferredTerms[i].weight)
-					}
-				}
+		own = s.countDomains(p.signTerms("preferred"), podCounter(func(c *domainCounts, n *Node, other *PodInfo, sign int) {
+			addMatching(c, n, p.preferredTerms, other, sign)
+		}).countAll)
+	}
+	others := s.countDomains(p.signLabels("attracted "+strconv.Itoa(hardWeight)), podCounter(func(c *domainCounts, n *Node, other *PodInfo, sign int) {
+		addMatching(c, n, other.preferredTerms, p, sign)
+		for i := range other.affinity {
+			if other.affinity[i].matchesPod(s, p) {
+				c.addAtNode(n, other.affinity[i].key, sign*hardWeight)
 			}
 		}
-	}
-	for _, n := range s.withAffinityPods {
-		for _, other := range n.pods {
-			for i := range other.preferredTerms {
-				if other.preferredTerms[i].matchesPod(s, p) {
-					add(n, &other.preferredTerms[i].affinityTerm, other.preferredTerms[i].weight)
-				}
-			}
-			for i := range other.affinity {
-				if other.affinity[i].matchesPod(s, p) {
-					add(n, &other.affinity[i], hardWeight)
-				}
-			}
-		}
-	}
-	if len(sum) == 0 {
+	}).countWithTerms)
+	if len(own.byDomain)+len(others.byDomain) == 0 {
 		return false
 	}
 	for i, n := range nodes {
-		for d, w := range sum {
-			if v, ok := n.Object.Labels[d.key]; ok && v == d.value {
-				out[i] += w
-			}
-		}
+		out[i] = int64(own.sumAtNode(n) + others.sumAtNode(n))
 	}
 	shiftToZero(out)
 	normalizeScores(out, false)

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unique"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -16,6 +17,7 @@ type Node struct {
 	Object *corev1.Node
 	Zone   string
 
+	hostname       string
 	allocatable    Resources
 	used           Resources // its Pods is their number
 	usedForScoring Resources // with the minimum that each pod counts with
@@ -28,6 +30,19 @@ type Node struct {
 	podsWithTerms  int            // pods with inter-pod terms
 	nominated      []*PodInfo     // pods that wait for their victims here
 	original       *Node          // set in a mutableCopy: the snapshot's own node
+	labelBits      labelBits      // of its pods, and in a mutableCopy of some that are gone
+}
+
+// findLabel returns one of the node's labels. Those that pods are spread by are at hand.
+func (n *Node) findLabel(key string) (value string, ok bool) {
+	switch {
+	case key == corev1.LabelTopologyZone && n.Zone != "":
+		return n.Zone, true
+	case key == corev1.LabelHostname && n.hostname != "":
+		return n.hostname, true
+	}
+	value, ok = n.Object.Labels[key]
+	return value, ok
 }
 
 // Pods returns the pods counted on the node; the slice is shared.
@@ -35,12 +50,15 @@ func (n *Node) Pods() []*PodInfo { return n.pods }
 
 // Snapshot is the cluster at one moment, immutable.
 type Snapshot struct {
-	nodes            []*Node // by name
-	withAffinityPods []*Node // nodes with podsWithTerms
-	namespaces       map[string]labels.Set
-	nodesWithImage   map[string]int // number of nodes by image
-	zoneCount        int
-	indivisible      map[string]bool // pod groups that are preempted as a whole
+	nodes          []*Node // by name
+	podsWithTerms  int
+	hasNominations bool
+	edits          int // of the cluster, up to it
+	tallies        *tallies
+	namespaces     map[string]labels.Set
+	nodesWithImage map[string]int // number of nodes by image
+	zoneCount      int
+	indivisible    map[string]bool // pod groups that are preempted as a whole
 }
 
 // Len is the number of nodes.
@@ -51,11 +69,15 @@ func (s *Snapshot) Nodes() []*Node { return s.nodes }
 
 // Node is an immutable node of a snapshot.
 func (s *Snapshot) Node(name string) *Node {
-	i, ok := slices.BinarySearchFunc(s.nodes, name, func(n *Node, name string) int { return strings.Compare(n.Name, name) })
+	i, ok := s.findNode(name)
 	if !ok {
 		return nil
 	}
 	return s.nodes[i]
+}
+
+func (s *Snapshot) findNode(name string) (int, bool) {
+	return slices.BinarySearchFunc(s.nodes, name, func(n *Node, name string) int { return strings.Compare(n.Name, name) })
 }
 
 // Cluster is the state from which snapshots are made. A snapshot shares all
@@ -70,6 +92,8 @@ type Cluster struct {
 	changedNodes map[string]bool // since lastSnapshot
 	nominated    map[types.UID]string
 	groups       groupIndex
+	priorities   map[int32]int // the number of pods that have each
+	tallies      *tallies
 	indivisible  map[string]bool
 }
 
@@ -82,7 +106,8 @@ type placement struct {
 func NewCluster() *Cluster {
 	return &Cluster{
 		nodes: map[string]*Node{}, placements: map[types.UID]placement{}, namespaces: map[string]labels.Set{},
-		lastSnapshot: &Snapshot{}, changedNodes: map[string]bool{}, nominated: map[types.UID]string{}, groups: groupIndex{},
+		lastSnapshot: &Snapshot{}, changedNodes: map[string]bool{}, nominated: map[types.UID]string{}, groups: newGroupIndex(),
+		priorities: map[int32]int{}, tallies: &tallies{}, rebuildAll: true,
 	}
 }
 
@@ -95,8 +120,7 @@ func (c *Cluster) SetNamespace(name string, l labels.Set) {
 	} else {
 		next[name] = l
 	}
-	c.namespaces = next
-	c.rebuildAll = true
+	c.namespaces, c.tallies = next, &tallies{}
 }
 
 // SetNode adds or replaces a node; pods counted on it stay.
@@ -108,11 +132,12 @@ func (c *Cluster) SetNode(obj *corev1.Node) {
 			images[fullImageName(name)] = im.SizeBytes
 		}
 	}
-	if n.Object == nil || n.Zone != obj.Labels[corev1.LabelTopologyZone] || !maps.Equal(n.images, images) {
+	if n.Object == nil || n.Zone != obj.Labels[corev1.LabelTopologyZone] {
 		c.rebuildAll = true
 	}
 	n.images = images
-	n.Object, n.Zone = obj, obj.Labels[corev1.LabelTopologyZone]
+	// Nodes share the bytes of their zone, which are then in the processor's cache.
+	n.Object, n.Zone, n.hostname = obj, unique.Make(obj.Labels[corev1.LabelTopologyZone]).Value(), obj.Labels[corev1.LabelHostname]
 	n.allocatable = resourcesFromList(obj.Status.Allocatable)
 	n.taints, n.unschedulable = obj.Spec.Taints, obj.Spec.Unschedulable
 }
@@ -141,6 +166,7 @@ func (c *Cluster) SetPod(node string, p *PodInfo) {
 	n.ports = append(slices.Clone(n.ports), p.ports...)
 	c.placements[p.Object.UID] = placement{node: node, pod: p}
 	c.groups.countPod(p, 1)
+	c.priorities[p.Priority]++
 }
 
 // RemovePod stops counting a pod.
@@ -151,16 +177,30 @@ func (c *Cluster) RemovePod(uid types.UID) {
 	}
 	delete(c.placements, uid)
 	c.groups.countPod(at.pod, -1)
+	if c.priorities[at.pod.Priority]--; c.priorities[at.pod.Priority] == 0 {
+		delete(c.priorities, at.pod.Priority)
+	}
 	n := c.copyNodeForEdit(at.node)
 	n.pods = slices.DeleteFunc(slices.Clone(n.pods), func(p *PodInfo) bool { return p == at.pod })
 	n.countPod(at.pod, -1)
-	n.ports = nil
+	n.ports, n.labelBits = nil, labelBits{}
 	for _, p := range n.pods {
+		n.labelBits.addLabels(p.labelHashes)
 		n.ports = append(n.ports, p.ports...)
 	}
 	if n.Object == nil && len(n.pods) == 0 && len(n.nominated) == 0 {
 		delete(c.nodes, at.node)
 	}
+}
+
+// HasPodBelow reports whether a pod of lower priority is counted: else there is none to preempt.
+func (c *Cluster) HasPodBelow(priority int32) bool {
+	for p := range c.priorities {
+		if p < priority {
+			return true
+		}
+	}
+	return false
 }
 
 // NodeOf returns the node a pod is counted on, "" if none.
@@ -189,6 +229,7 @@ func (c *Cluster) copyNodeForEdit(name string) *Node {
 func (n *Node) countPod(p *PodInfo, sign int) {
 	n.used = n.used.addScaled(p.Requests, int64(sign))
 	n.used.Pods += int64(sign)
+	n.labelBits.addLabels(p.labelHashes)
 	n.usedForScoring = n.usedForScoring.addScaled(p.scoreRequests, int64(sign))
 	if p.Group != "" {
 		if n.groups[p.Group] += sign; n.groups[p.Group] == 0 {
@@ -202,45 +243,53 @@ func (n *Node) countPod(p *PodInfo, sign int) {
 
 // Snapshot is the immutable state of the cluster at one moment.
 func (c *Cluster) Snapshot() *Snapshot {
-	if !c.rebuildAll && len(c.changedNodes) == 0 {
+	if !c.rebuildAll && len(c.changedNodes) == 0 && c.tallies == c.lastSnapshot.tallies {
 		return c.lastSnapshot
 	}
-	s := &Snapshot{namespaces: c.namespaces, indivisible: c.indivisible, nodesWithImage: c.lastSnapshot.nodesWithImage, zoneCount: c.lastSnapshot.zoneCount}
+	s := *c.lastSnapshot
+	s.namespaces, s.indivisible, s.tallies, s.hasNominations = c.namespaces, c.indivisible, c.tallies, len(c.nominated) > 0
+	s.edits += len(c.changedNodes)
 	if c.rebuildAll {
-		s.nodes = make([]*Node, 0, len(c.nodes))
-		for _, name := range slices.Sorted(maps.Keys(c.nodes)) {
-			if n := c.nodes[name]; n.Object != nil {
-				s.nodes = append(s.nodes, n)
-			}
-		}
-		s.countZonesAndImages()
+		s.listNodes(c.nodes)
 	} else {
-		s.nodes = slices.Clone(c.lastSnapshot.nodes)
-		for i, n := range s.nodes {
-			if c.changedNodes[n.Name] {
-				s.nodes[i] = c.nodes[n.Name]
+		s.nodes = slices.Clone(s.nodes)
+		for name := range c.changedNodes {
+			if i, ok := s.findNode(name); ok {
+				s.replaceNode(i, c.nodes[name])
 			}
 		}
 	}
-	for _, n := range s.nodes {
-		if n.podsWithTerms > 0 {
-			s.withAffinityPods = append(s.withAffinityPods, n)
-		}
-	}
-	c.lastSnapshot, c.rebuildAll = s, false
-	clear(c.changedNodes)
-	return s
+	c.lastSnapshot, c.rebuildAll, c.changedNodes = &s, false, map[string]bool{} // one that was large stays slow to walk
+	return &s
 }
 
-// countZonesAndImages computes what depends on the nodes alone and not on pods.
-func (s *Snapshot) countZonesAndImages() {
-	s.nodesWithImage = map[string]int{}
+// listNodes counts all anew.
+func (s *Snapshot) listNodes(all map[string]*Node) {
+	s.nodes, s.nodesWithImage, s.podsWithTerms = make([]*Node, 0, len(all)), map[string]int{}, 0
 	zones := map[string]bool{}
-	for _, n := range s.nodes {
-		for name := range n.images {
-			s.nodesWithImage[name]++
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if n := all[name]; n.Object != nil {
+			s.nodes, s.podsWithTerms, zones[n.Zone] = append(s.nodes, n), s.podsWithTerms+n.podsWithTerms, true
+			s.countImages(n, 1)
 		}
-		zones[n.Zone] = true
 	}
 	s.zoneCount = len(zones)
+}
+
+func (s *Snapshot) replaceNode(i int, n *Node) {
+	was := s.nodes[i]
+	s.nodes[i], s.podsWithTerms = n, s.podsWithTerms+n.podsWithTerms-was.podsWithTerms
+	if n.Object != was.Object && !maps.Equal(n.images, was.images) {
+		s.nodesWithImage = maps.Clone(s.nodesWithImage)
+		s.countImages(was, -1)
+		s.countImages(n, 1)
+	}
+}
+
+func (s *Snapshot) countImages(n *Node, sign int) {
+	for name := range n.images {
+		if s.nodesWithImage[name] += sign; s.nodesWithImage[name] == 0 {
+			delete(s.nodesWithImage, name)
+		}
+	}
 }

@@ -1,0 +1,134 @@
+package decide
+
+import (
+	"maps"
+	"slices"
+)
+
+// topologyDomain is a topology key with one of its values.
+type topologyDomain struct{ key, value string }
+
+// domainCounts sums up something by topology domain. The zero value is empty.
+type domainCounts struct {
+	byDomain map[topologyDomain]int // none is 0
+	keys     []string               // of all domains that it has had
+	total    int
+}
+
+func (c *domainCounts) addToDomain(at topologyDomain, amount int) {
+	if amount == 0 {
+		return
+	}
+	if c.byDomain == nil {
+		c.byDomain = map[topologyDomain]int{}
+	}
+	if !slices.Contains(c.keys, at.key) {
+		c.keys = append(c.keys, at.key)
+	}
+	c.total += amount
+	if c.byDomain[at] += amount; c.byDomain[at] == 0 {
+		delete(c.byDomain, at)
+	}
+}
+
+// addAtNode adds to the node's domain of a key, if it has that label.
+func (c *domainCounts) addAtNode(n *Node, key string, amount int) {
+	if value, ok := n.findLabel(key); ok {
+		c.addToDomain(topologyDomain{key, value}, amount)
+	}
+}
+
+// sumAtNode returns the sum of all domains that the node is in.
+func (c *domainCounts) sumAtNode(n *Node) (sum int) {
+	for _, key := range c.keys {
+		if value, ok := n.findLabel(key); ok {
+			sum += c.byDomain[topologyDomain{key, value}]
+		}
+	}
+	return sum
+}
+
+// nodeCounter adds to c sign times what a node contributes. It goes by the node alone.
+type nodeCounter func(c *domainCounts, n *Node, sign int)
+
+// countDifference returns what a copy's pods change in the counts of its snapshot: nothing, if n is the snapshot's own.
+func (count nodeCounter) countDifference(n *Node) domainCounts {
+	if n.original == nil {
+		return domainCounts{}
+	}
+	c := &domainCounts{}
+	count(c, n.original, -1)
+	count(c, n, 1)
+	return *c
+}
+
+// tally is a count over all nodes that is kept for the next pod with the same question.
+type tally struct {
+	domainCounts
+
+	nodes  []*Node // those that are counted
+	edits  int     // of the cluster, up to their snapshot
+	usedAt int
+}
+
+// tallies are shared by the snapshots of a cluster, as long as its namespaces stay the same.
+type tallies struct {
+	bySignature map[signature]*tally
+	uses        int
+	counted     int // nodes, ever: the work that tests watch
+}
+
+// signature names a question: counters of one signature count the same.
+type signature struct{ kind, of string }
+
+const maxTallies = 256
+
+// countDomains returns the sum of count over all nodes, which is valid until another snapshot is asked. It counts only
+// the nodes that are others than when the signature was last asked: nodes are immutable, so that takes no
+// knowledge of what has changed, and works for any two snapshots.
+func (s *Snapshot) countDomains(sig signature, count nodeCounter) *domainCounts {
+	all := s.tallies
+	t := all.bySignature[sig]
+	if t == nil {
+		t = &tally{}
+		all.makeRoom(s)
+		all.bySignature[sig] = t
+	}
+	all.uses++
+	was := t.nodes
+	delete(all.bySignature, sig) // a panic leaves none half counted
+	for i := range max(len(was), len(s.nodes)) {
+		if i < len(was) && i < len(s.nodes) && was[i] == s.nodes[i] {
+			continue
+		}
+		if i < len(was) {
+			count(&t.domainCounts, was[i], -1)
+		}
+		if i < len(s.nodes) {
+			count(&t.domainCounts, s.nodes[i], 1)
+		}
+		all.counted++
+	}
+	t.nodes, t.edits, t.usedAt, all.bySignature[sig] = s.nodes, s.edits, all.uses, t
+	return &t.domainCounts
+}
+
+// makeRoom drops the tallies that would save little and keep many old nodes in memory, and if that is not enough
+// the one that was used least lately.
+func (all *tallies) makeRoom(s *Snapshot) {
+	if all.bySignature == nil {
+		all.bySignature = map[signature]*tally{}
+	}
+	maps.DeleteFunc(all.bySignature, func(_ signature, t *tally) bool { return s.edits-t.edits > 2*len(s.nodes) })
+	if len(all.bySignature) >= maxTallies {
+		delete(all.bySignature, slices.MinFunc(slices.Collect(maps.Keys(all.bySignature)), func(a, b signature) int {
+			return all.bySignature[a].usedAt - all.bySignature[b].usedAt
+		}))
+	}
+}
+
+// encodeSignature returns bytes that differ if the API's message does.
+func encodeSignature(message interface{ Marshal() ([]byte, error) }) string {
+	b, _ := message.Marshal() // generated code has no error to return
+	return string(b)
+}
