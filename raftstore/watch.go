@@ -11,7 +11,7 @@ import (
 
 // watchHub wakes the watches that an applied entry concerns. Waiting watches are
 // grouped by the first segments of their prefix, so that an event on Pods costs
-// nothing to a thousand watches on ConfigMaps.
+// nothing to a thousand watches on ConfigMaps; those of one key by that key.
 type watchHub struct {
 	machine *fsm.Machine
 
@@ -59,6 +59,7 @@ func (h *watchHub) wakeWatches(a fsm.Applied) {
 		if b != "" {
 			h.wakeLocked("", e)
 		}
+		h.wakeLocked(e.Key, e)
 	}
 }
 
@@ -116,6 +117,9 @@ func (s *Store) Watch(prefix string, exact bool, rev store.Revision) (store.Watc
 	c := &watchCursor{
 		hub: s.watches, selector: fsm.Selector{Prefix: prefix, Exact: exact},
 		bucket: bucketOf(prefix), ended: make(chan struct{}), rev: rev,
+	}
+	if exact {
+		c.bucket = prefix
 	}
 	if _, _, err := s.machine.Events(c.selector, rev); err != nil {
 		return nil, err

@@ -72,6 +72,7 @@ type Storage struct {
 	live              *Live
 	estimatesSize     atomic.Bool
 	compacted         atomic.Int64
+	dispatcher        nodeDispatcher
 	log               *slog.Logger
 
 	// coder is replaced as a whole, never changed: decoded objects are

@@ -64,7 +64,7 @@ func (s *Storage) Watch(ctx context.Context, key string, opts storage.ListOption
 		}
 		w.delivered = store.Revision(rev)
 	}
-	w.cursor, err = s.store.Watch(prefix, !opts.Recursive, w.delivered)
+	w.cursor, err = s.openCursor(prefix, opts, w.delivered)
 	if errors.Is(err, store.ErrCompacted) {
 		return failedWatch(tooOldError(w.delivered)), nil
 	}

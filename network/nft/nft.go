@@ -98,7 +98,9 @@ func (s writtenService) mappedBackends() []netip.AddrPort {
 
 // planService returns how a service is to be written.
 func (t *Table) planService(s lb.Service) writtenService {
-	return writtenService{Service: s, handedOver: t.cfg.HandOver != nil && t.cfg.HandOver(s)}
+	old, next := t.written[s.Front], writtenService{Service: s, handedOver: t.cfg.HandOver != nil && t.cfg.HandOver(s)}
+	next.Backends, next.Inside = keepNumbers(old.Backends, s.Backends), keepNumbers(old.Inside, s.Inside)
+	return next
 }
 
 // New returns a Table; it does not touch the kernel.

@@ -119,6 +119,33 @@ func (tx *transaction) writeChain(f family, ch chain) {
 // shortComment cuts a name to the length that the kernel accepts.
 func shortComment(name string) string { return name[:min(len(name), 120)] }
 
+// keepNumbers returns next in an order in which as many as can have their place in old. Backends are numbered
+// without a gap: the number of one that goes is given to the last, and not those behind it moved.
+func keepNumbers(old, next []netip.AddrPort) []netip.AddrPort {
+	if len(old) == 0 || len(next) == 0 {
+		return next
+	}
+	unplaced, out := make(map[netip.AddrPort]int, len(next)), make([]netip.AddrPort, len(next))
+	for _, b := range next {
+		unplaced[b]++
+	}
+	for i, b := range old[:min(len(old), len(next))] {
+		if unplaced[b] > 0 {
+			out[i] = b
+			unplaced[b]--
+		}
+	}
+	free := 0
+	for _, b := range next {
+		if unplaced[b] > 0 {
+			free += slices.Index(out[free:], netip.AddrPort{})
+			out[free] = b
+			unplaced[b]--
+		}
+	}
+	return out
+}
+
 // replaceBackends changes the backends that are numbered from first on, where they differ.
 func (c *elementChanges) replaceBackends(fr lb.Front, first uint32, old, next []netip.AddrPort) {
 	for i := range max(len(old), len(next)) {

@@ -1,0 +1,108 @@
+package storage_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/apiserver/pkg/apis/example"
+	kstorage "k8s.io/apiserver/pkg/storage"
+)
+
+// watchSelected watches all pods by a field selector. looked counts how often the fields of one are read.
+func (f *fixture) watchSelected(t *testing.T, selector, from string, looked *atomic.Int64) watch.Interface {
+	t.Helper()
+	w, err := f.Watch(t.Context(), "/pods/", kstorage.ListOptions{Recursive: true, ResourceVersion: from, Predicate: kstorage.SelectionPredicate{
+		Label: labels.Everything(), Field: fields.ParseSelectorOrDie(selector), AllowWatchBookmarks: true,
+		GetAttrs: func(obj runtime.Object) (labels.Set, fields.Set, error) {
+			looked.Add(1)
+			node := obj.(*example.Pod).Spec.NodeName
+			return nil, fields.Set{"spec.nodeName": node, "sameAsNode": node}, nil
+		},
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+func (f *fixture) movePod(ctx context.Context, t *testing.T, name, node string) {
+	t.Helper()
+	err := f.GuaranteedUpdate(ctx, "/pods/default/"+name, &example.Pod{}, true, nil, func(runtime.Object, kstorage.ResponseMeta) (runtime.Object, *uint64, error) {
+		return &example.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}, Spec: example.PodSpec{NodeName: node, Hostname: fmt.Sprint(rand.Int())}}, nil, nil
+	}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func drainEvents(w watch.Interface) (all []string) {
+	for {
+		synctest.Wait()
+		select {
+		case e := <-w.ResultChan():
+			all = append(all, fmt.Sprint(e.Type, " ", e.Object.(metav1.Object).GetResourceVersion()))
+		default:
+			return all
+		}
+	}
+}
+
+func TestAWatchOfOneNodeGetsWhatAnyOtherGetsHoweverSlowItIs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, looked := setup(t), &atomic.Int64{}
+		from := fmt.Sprint(f.increaseRV(t.Context(), t))
+		var pairs [][2]watch.Interface
+		for round, changes := range []int{10, 3000, 0, 50} { // 3000 are more than its buffers hold
+			node := fmt.Sprintf("n%d", round%2)
+			pairs = append(pairs, [2]watch.Interface{f.watchSelected(t, "spec.nodeName="+node, from, looked), f.watchSelected(t, "sameAsNode="+node, from, looked)})
+			for range changes {
+				name := fmt.Sprint(rand.IntN(5))
+				if f.movePod(t.Context(), t, name, fmt.Sprintf("n%d", rand.IntN(3))); rand.IntN(9) == 0 {
+					if err := f.Delete(t.Context(), "/pods/default/"+name, &example.Pod{}, nil, kstorage.ValidateAllObjectFunc, nil, kstorage.DeleteOptions{}); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			for i, pair := range pairs {
+				if got, want := drainEvents(pair[0]), drainEvents(pair[1]); !slices.Equal(got, want) {
+					t.Fatalf("round %d, watch %d: %d events, want %d: %.20v, want %.20v", round, i, len(got), len(want), got, want)
+				}
+			}
+		}
+		now := f.increaseRV(t.Context(), t)
+		time.Sleep(time.Minute + time.Second)
+		if got, want := drainEvents(pairs[0][0]), fmt.Sprint("BOOKMARK ", now); !slices.Contains(got, want) {
+			t.Errorf("after a write of another kind: %v, want %s", got, want)
+		}
+	})
+}
+
+func TestAPodCostsAsMuchAmongTenThousandWatchesOfOtherNodes(t *testing.T) {
+	var costs []int64
+	for _, nodes := range []int{10, 10000} {
+		synctest.Test(t, func(t *testing.T) {
+			f, looked := setup(t), &atomic.Int64{}
+			for i := range nodes {
+				f.watchSelected(t, fmt.Sprintf("spec.nodeName=n%d", i), "", looked)
+			}
+			synctest.Wait()
+			f.movePod(t.Context(), t, "web", "n7")
+			synctest.Wait()
+			costs = append(costs, looked.Load())
+		})
+	}
+	if costs[0] != costs[1] || costs[0] == 0 {
+		t.Errorf("its fields were read %d times among 10 watches, and %d times among 10,000", costs[0], costs[1])
+	}
+}
