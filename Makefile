@@ -28,6 +28,7 @@ include mk/dra.mk
 include mk/autoscaling.mk
 include mk/gateway.mk
 include mk/clusterset.mk
+include mk/versus.mk
 include mk/flannel.mk
 include mk/dashboard.mk
 include mk/release.mk

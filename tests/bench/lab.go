@@ -97,11 +97,15 @@ func (l *lab) meshStatus(ctx context.Context, peer string) (*status.Mesh, error)
 
 // runLoad re-executes this program as a load generator on a peer.
 func (l *lab) runLoad(ctx context.Context, peer string, args ...string) (loadResult, error) {
+	return runLoadBy(func(argv ...string) *exec.Cmd { return l.peerCommand(ctx, peer, argv...) }, args)
+}
+
+func runLoadBy(command func(argv ...string) *exec.Cmd, args []string) (loadResult, error) {
 	exe, err := os.Executable()
 	if err != nil {
 		return loadResult{}, fmt.Errorf("find my own program: %w", err)
 	}
-	raw, err := l.runOn(ctx, peer, append([]string{exe, loadCommand}, args...)...)
+	raw, err := runCommand(command(append([]string{exe, loadCommand}, args...)...))
 	if err != nil {
 		return loadResult{}, err
 	}

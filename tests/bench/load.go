@@ -34,10 +34,10 @@ type request func(ctx context.Context, number int64) error
 func loadMain(ctx context.Context, args []string, out io.Writer) error {
 	var o loadOptions
 	fs := flag.NewFlagSet(loadCommand, flag.ContinueOnError)
-	fs.StringVar(&o.kind, "kind", "", "what to do: create, get, fill, list, watch, define, pod or dns")
+	fs.StringVar(&o.kind, "kind", "", "what to do: create, get, fill, list, watch, define, pod, nodes, schedule or dns")
 	fs.StringVar(&o.kubeconfig, "kubeconfig", "", "file with the API's address (default $KUBECONFIG)")
 	fs.StringVar(&o.server, "server", "", "address and port of the DNS server")
-	fs.StringVar(&o.name, "name", "", "name to ask for")
+	fs.StringVar(&o.name, "name", "", "name to ask for, or workload to schedule")
 	fs.StringVar(&o.namespace, "namespace", "bench", "where fill, list and watch work")
 	fs.StringVar(&o.accept, "accept", "application/json", "media type of list")
 	fs.BoolVar(&o.gzip, "gzip", false, "have lists compressed")
@@ -76,10 +76,19 @@ func (o loadOptions) run(ctx context.Context) (loadResult, error) {
 		return o.createDefinitions(ctx)
 	case "pod":
 		return o.startPods(ctx)
+	case "nodes":
+		return o.createNodes(ctx)
+	case "schedule":
+		return o.schedulePods(ctx)
 	case "dns":
 		return o.queryDNS(ctx)
 	}
-	return loadResult{}, fmt.Errorf("load of kind %q: want create, get, fill, list, watch, define, pod or dns", o.kind)
+	return loadResult{}, fmt.Errorf("load of kind %q: want create, get, fill, list, watch, define, pod, nodes, schedule or dns", o.kind)
+}
+
+// driveEach is driveWorkers for workers that are all alike.
+func (o loadOptions) driveEach(ctx context.Context, do request) loadResult {
+	return o.driveWorkers(ctx, func(int) request { return do })
 }
 
 // driveWorkers has each worker make requests one after the other until the time

@@ -81,7 +81,7 @@ func (b *bench) reportLosses(ctx context.Context, l *lab) error {
 			times = append(times, f.of(one))
 		}
 		slices.Sort(times)
-		b.report.addFigure("losses", f.what+", median", percentile(times, 0.5).Seconds(), "s", "")
+		b.report.addFigure("losses", f.what+", median", percentile(times, 50).Seconds(), "s", "")
 		b.report.addFigure("losses", fmt.Sprintf("%s, worst of %d", f.what, len(times)), slices.Max(times).Seconds(), "s", f.goal)
 	}
 	return nil

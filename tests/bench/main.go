@@ -47,6 +47,9 @@ func run(ctx context.Context, args []string) error {
 	if len(args) > 0 && args[0] == loadCommand {
 		return loadMain(ctx, args[1:], os.Stdout)
 	}
+	if len(args) > 0 && args[0] == versusCommand {
+		return versusMain(ctx, args[1:])
+	}
 	o, err := parseOptions(args)
 	if err != nil {
 		return err

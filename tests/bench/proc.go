@@ -79,11 +79,14 @@ func cpuSeconds(text string) (float64, error) {
 // groupUsage adds up the processes directly in one cgroup of a peer, such as
 // "daemon"; peerGroup is the peer's cgroup below a hierarchy's root.
 func groupUsage(peerGroup, part string) (usage, error) {
-	var sum usage
 	pids, err := groupPIDs(filepath.Join(peerGroup, part))
 	if err != nil {
-		return sum, err
+		return usage{}, err
 	}
+	return sumUsage(pids)
+}
+
+func sumUsage(pids []int) (sum usage, _ error) {
 	for _, pid := range pids {
 		u, err := processUsage(pid)
 		if err != nil {
