@@ -30,19 +30,22 @@ type requestMetrics struct {
 const statusClientGone = 499
 
 func newRequestCounts() *requestCounts {
-	build := func(count, duration, of string, labels ...string) requestMetrics {
-		return requestMetrics{
-			requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-				Name: count, Help: "Requests that " + of + " led to pods, by the class of the answer's status, such as 2xx.",
-			}, append(labels, "status")),
-			duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-				Name: duration, Help: "Time from a request's headers to the end of the answer.", Buckets: prometheus.DefBuckets,
-			}, labels),
-		}
+	count := func(name, help string, labels []string) *prometheus.CounterVec {
+		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, append(labels, "status"))
 	}
+	measure := func(name, help string, labels []string) *prometheus.HistogramVec {
+		return prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: name, Help: help, Buckets: prometheus.DefBuckets}, labels)
+	}
+	ofIngress, ofRoute := []string{"namespace", "ingress", "service"}, []string{"namespace", "route", "service", "kind"}
 	return &requestCounts{
-		ingresses: build("nginx_ingress_controller_requests", "nginx_ingress_controller_request_duration_seconds", "Ingresses", "namespace", "ingress", "service"),
-		routes:    build("skein_gateway_requests_total", "skein_gateway_request_duration_seconds", "routes", "namespace", "route", "service", "kind"),
+		ingresses: requestMetrics{
+			requests: count("nginx_ingress_controller_requests", "Requests that Ingresses led to pods, by the class of the answer's status, such as 2xx.", ofIngress),
+			duration: measure("nginx_ingress_controller_request_duration_seconds", "Time from a request's headers to the end of the answer.", ofIngress),
+		},
+		routes: requestMetrics{
+			requests: count("skein_gateway_requests_total", "Requests that routes led to pods, by the class of the answer's status, such as 2xx.", ofRoute),
+			duration: measure("skein_gateway_request_duration_seconds", "Time from a request's headers to the end of the answer.", ofRoute),
+		},
 	}
 }
 

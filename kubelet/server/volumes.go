@@ -25,14 +25,14 @@ func newVolumeMetrics(read func(context.Context) map[types.UID][]stats.VolumeSta
 		name, help string
 		value      func(*stats.VolumeStats) *uint64
 	}{
-		{"capacity_bytes", "Capacity in bytes of the volume", func(v *stats.VolumeStats) *uint64 { return v.CapacityBytes }},
-		{"available_bytes", "Number of available bytes in the volume", func(v *stats.VolumeStats) *uint64 { return v.AvailableBytes }},
-		{"used_bytes", "Number of used bytes in the volume", func(v *stats.VolumeStats) *uint64 { return v.UsedBytes }},
-		{"inodes", "Maximum number of inodes in the volume", func(v *stats.VolumeStats) *uint64 { return v.Inodes }},
-		{"inodes_free", "Number of free inodes in the volume", func(v *stats.VolumeStats) *uint64 { return v.InodesFree }},
-		{"inodes_used", "Number of used inodes in the volume", func(v *stats.VolumeStats) *uint64 { return v.InodesUsed }},
+		{"kubelet_volume_stats_capacity_bytes", "Capacity in bytes of the volume", func(v *stats.VolumeStats) *uint64 { return v.CapacityBytes }},
+		{"kubelet_volume_stats_available_bytes", "Number of available bytes in the volume", func(v *stats.VolumeStats) *uint64 { return v.AvailableBytes }},
+		{"kubelet_volume_stats_used_bytes", "Number of used bytes in the volume", func(v *stats.VolumeStats) *uint64 { return v.UsedBytes }},
+		{"kubelet_volume_stats_inodes", "Maximum number of inodes in the volume", func(v *stats.VolumeStats) *uint64 { return v.Inodes }},
+		{"kubelet_volume_stats_inodes_free", "Number of free inodes in the volume", func(v *stats.VolumeStats) *uint64 { return v.InodesFree }},
+		{"kubelet_volume_stats_inodes_used", "Number of used inodes in the volume", func(v *stats.VolumeStats) *uint64 { return v.InodesUsed }},
 	} {
-		desc := prometheus.NewDesc("kubelet_volume_stats_"+f.name, f.help, []string{"namespace", "persistentvolumeclaim"}, nil)
+		desc := prometheus.NewDesc(f.name, f.help, []string{"namespace", "persistentvolumeclaim"}, nil)
 		m.figures = append(m.figures, volumeFigure{desc, f.value})
 	}
 	return m

@@ -40,7 +40,7 @@ func debian(t *testing.T) string {
 		if [ ! -e $dir ]; then
 			rm -rf $dir.part
 			mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Codename: bookworm' | head -n 1)
-			unshare --mount debootstrap --variant=minbase --include=systemd,ca-certificates,iproute2,nftables,kmod bookworm $dir.part $mirror >$dir.log
+			unshare --mount debootstrap --variant=minbase --include=systemd,ca-certificates,iproute2,nftables,kmod,curl bookworm $dir.part $mirror >$dir.log
 			rm -f $dir.part/var/cache/apt/archives/*.deb $dir.part/etc/machine-id
 			: >$dir.part/etc/resolv.conf
 			: >$dir.part/etc/machine-id

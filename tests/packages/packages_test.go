@@ -8,6 +8,7 @@ import (
 	"os"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -36,11 +37,18 @@ func readCommands(t *testing.T, page string) (blocks []string) {
 	return blocks
 }
 
-func TestTheFirstPageWorksOnAFreshDebian(t *testing.T) {
+// TestThePagesWorkOnAFreshDebian runs the first page, and before its last step, which takes all away, the others.
+func TestThePagesWorkOnAFreshDebian(t *testing.T) {
 	from := release(t, "HEAD")
 	m := bootMachines(t, 1)[0]
 	m.receive("/root", from+"/skein-"+runtime.GOARCH+".airgap.tar")
-	for _, block := range readCommands(t, "start.md") {
+	m.receive("/root/examples/cis", "examples/cis/*")
+	first := readCommands(t, "start.md")
+	blocks := slices.Clone(first[:len(first)-1])
+	for _, page := range []string{"network.md", "recovery.md", "keys.md", "security.md"} {
+		blocks = append(blocks, readCommands(t, page)...)
+	}
+	for _, block := range append(blocks, first[len(first)-1]) {
 		begin := time.Now()
 		out := m.run(strings.ReplaceAll(block, "amd64", runtime.GOARCH))
 		t.Logf("%s%s\n(%.1f s)", block, out, time.Since(begin).Seconds())
