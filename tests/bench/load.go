@@ -34,7 +34,7 @@ type request func(ctx context.Context, number int64) error
 func loadMain(ctx context.Context, args []string, out io.Writer) error {
 	var o loadOptions
 	fs := flag.NewFlagSet(loadCommand, flag.ContinueOnError)
-	fs.StringVar(&o.kind, "kind", "", "what to do: create, get, fill, list, watch, define, pod, nodes, schedule or dns")
+	fs.StringVar(&o.kind, "kind", "", "what to do: create, get, fill, list, watch, define, pod, nodes, schedule, kubelets, deploy or dns")
 	fs.StringVar(&o.kubeconfig, "kubeconfig", "", "file with the API's address (default $KUBECONFIG)")
 	fs.StringVar(&o.server, "server", "", "address and port of the DNS server")
 	fs.StringVar(&o.name, "name", "", "name to ask for, or workload to schedule")
@@ -47,7 +47,7 @@ func loadMain(ctx context.Context, args []string, out io.Writer) error {
 	if err := fs.Parse(args); err != nil {
 		return fmt.Errorf("parse flags: %w", err)
 	}
-	if o.workers < 1 || o.workers > 4096 || o.limit <= 0 || o.limit > 10*time.Minute || o.count < 1 || o.count > maxRequests {
+	if o.workers < 1 || o.workers > 4096 || o.limit <= 0 || o.limit > time.Hour || o.count < 1 || o.count > maxRequests {
 		return errors.New("load: workers, limit or count is out of bounds")
 	}
 	res, err := o.run(ctx)
@@ -80,10 +80,14 @@ func (o loadOptions) run(ctx context.Context) (loadResult, error) {
 		return o.createNodes(ctx)
 	case "schedule":
 		return o.schedulePods(ctx)
+	case "kubelets":
+		return o.runKubelets(ctx)
+	case "deploy":
+		return o.deployServices(ctx)
 	case "dns":
 		return o.queryDNS(ctx)
 	}
-	return loadResult{}, fmt.Errorf("load of kind %q: want create, get, fill, list, watch, define, pod, nodes, schedule or dns", o.kind)
+	return loadResult{}, fmt.Errorf("load of kind %q: want create, get, fill, list, watch, define, pod, nodes, schedule, kubelets, deploy or dns", o.kind)
 }
 
 // driveEach is driveWorkers for workers that are all alike.

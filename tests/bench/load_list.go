@@ -114,15 +114,15 @@ func (o loadOptions) watchConfigMaps(ctx context.Context) (loadResult, error) {
 	defer cancel()
 	a := &eventTimes{sent: make([]time.Time, o.count), took: make([][]time.Duration, o.count)}
 	var opened, ended sync.WaitGroup
-	opened.Add(o.workers)
 	for range o.workers {
+		opened.Add(1)
 		ended.Go(func() {
 			open := sync.OnceFunc(opened.Done)
 			defer open()
 			a.noteError(o.readWatch(ctx, hc, host, open, a))
 		})
+		opened.Wait() // opened at once, each would dial a connection of its own
 	}
-	opened.Wait()
 	begin := time.Now()
 	for n := range o.count {
 		a.noteSent(n)

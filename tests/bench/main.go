@@ -24,13 +24,13 @@ import (
 type options struct {
 	skein, images, output string
 	only                  []string
-	idle, each            time.Duration
-	losses                int
+	idle, each, within    time.Duration
+	losses, services      int
 }
 
 // sectionNames returns the values of -only, in the order in which they run.
 func sectionNames() []string {
-	return []string{"size", "up", "ready", "pod", "create", "get", "list", "watch", "memory", "idle", "dns", "many", "losses"}
+	return []string{"size", "up", "ready", "pod", "create", "get", "list", "watch", "memory", "idle", "dns", "many", "losses", "large"}
 }
 
 func main() {
@@ -76,7 +76,9 @@ func parseOptions(args []string) (options, error) {
 	fs.StringVar(&o.skein, "skein", "bin/skein", "the program to measure")
 	fs.StringVar(&o.images, "images", "build/images", "directory of the example images")
 	fs.StringVar(&o.output, "o", "table", "table or json")
-	only := fs.String("only", strings.Join(sectionNames(), ","), "sections to run, by commas")
+	only := fs.String("only", strings.TrimSuffix(strings.Join(sectionNames(), ","), ",large"), "sections to run, by commas; large, which takes 20 GiB, only if it is named")
+	fs.IntVar(&o.services, "services", 10000, "of the large mesh, each with 15 pods")
+	fs.DurationVar(&o.within, "within", 50*time.Minute, "when the large mesh is left as it is")
 	fs.DurationVar(&o.idle, "idle", 10*time.Minute, "length of the idle window")
 	fs.DurationVar(&o.each, "each", 10*time.Second, "length of each load")
 	fs.IntVar(&o.losses, "losses", 10, "how often the leader loses its power")
@@ -129,6 +131,9 @@ func (b *bench) runSections(ctx context.Context) error {
 	}
 	if b.wantsAny("losses") && ctx.Err() == nil {
 		errs = append(errs, b.withLab(ctx, 3, b.reportLosses))
+	}
+	if b.wantsAny("large") && ctx.Err() == nil {
+		errs = append(errs, b.withLab(ctx, 3, b.onLarge))
 	}
 	return errors.Join(errs...)
 }
