@@ -25,6 +25,7 @@ func FuzzQuestions(f *testing.F) {
 	x := newIndex()
 	r := &resolver{
 		zone:    &zone{domain: "cluster.local.", ttl: 5, servers: []netip.Addr{netip.MustParseAddr("10.96.0.10")}, index: x},
+		imports: &zone{domain: "clusterset.local.", ttl: 5, index: x},
 		forward: newForwarder(16),
 	}
 	r.indexFilled.Store(true)

@@ -171,7 +171,7 @@ func (s *Storage) dispatchEvents(ctx context.Context, cursor store.Watch, attrs 
 		for i := 0; i < len(events) && err == nil; i++ {
 			nodes[i], err = s.findNodes(ctx, events[i], attrs)
 		}
-		s.dispatcher.enqueueEvents(ctx, events, nodes, through, err != nil)
+		s.dispatcher.enqueueEvents(ctx, events, nodes, through, err)
 	}
 }
 
@@ -195,15 +195,16 @@ func (s *Storage) findNodes(ctx context.Context, e *store.Event, attrs storage.A
 	return [2]string{nodes[0], nodes[len(nodes)-1]}, nil
 }
 
-func (d *nodeDispatcher) enqueueEvents(ctx context.Context, events []*store.Event, nodes [][2]string, through store.Revision, failed bool) {
+func (d *nodeDispatcher) enqueueEvents(ctx context.Context, events []*store.Event, nodes [][2]string, through store.Revision, failed error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if ctx.Err() != nil { // another may have begun
 		return
 	}
-	if failed {
+	if failed != nil {
 		for _, all := range d.attached {
 			for w := range all {
+				w.closed = errors.Is(failed, store.ErrClosed) // only a cursor that waits is told
 				d.detachLocked(w)
 			}
 		}

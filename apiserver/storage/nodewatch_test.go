@@ -17,6 +17,9 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/apiserver/pkg/apis/example"
 	kstorage "k8s.io/apiserver/pkg/storage"
+
+	"skein.dev/skein/api/store"
+	"skein.dev/skein/apiserver/storage"
 )
 
 // watchSelected watches all pods by a field selector. looked counts how often the fields of one are read.
@@ -104,5 +107,34 @@ func TestAPodCostsAsMuchAmongTenThousandWatchesOfOtherNodes(t *testing.T) {
 	}
 	if costs[0] != costs[1] || costs[0] == 0 {
 		t.Errorf("its fields were read %d times among 10 watches, and %d times among 10,000", costs[0], costs[1])
+	}
+}
+
+// closedStore says that it is closed as the product's does: only to a watch that waits.
+type closedStore struct{ store.Store }
+
+type closedWatch struct{ store.Watch }
+
+func (s closedStore) Watch(prefix string, exact bool, rev store.Revision) (store.Watch, error) {
+	w, err := s.Store.Watch(prefix, exact, rev)
+	return closedWatch{w}, err
+}
+
+func (w closedWatch) Next(ctx context.Context, wait bool) ([]*store.Event, store.Revision, error) {
+	if wait {
+		return nil, 0, store.ErrClosed
+	}
+	return w.Watch.Next(ctx, false)
+}
+
+func TestAWatchOfOneNodeEndsWithTheStore(t *testing.T) {
+	f := setup(t, func(c *storage.Config) { c.Store = closedStore{c.Store} })
+	select {
+	case e, open := <-f.watchSelected(t, "spec.nodeName=n1", "", &atomic.Int64{}).ResultChan():
+		if open {
+			t.Errorf("it has sent %v", e)
+		}
+	case <-time.After(suiteWait):
+		t.Error("it goes on")
 	}
 }
