@@ -41,16 +41,6 @@ func listExamples() map[string]string {
   skein kubeconfig --user ann --group dev --ttl 7d > ann.yaml
   skein create rolebinding dev-edit --clusterrole=edit --group=dev -n shop
   (umask 077; skein kubeconfig > admin.yaml)  # the administrator's own, for a laptop`,
-		"link": `  skein link token west --pods 10.245.0.0/16 > token    # in east
-  skein link add east --token-file token                # in west
-  skein link list`,
-		"link token": `  (umask 077; skein link token west --pods 10.245.0.0/16 > token)
-  skein link token west --pods 10.245.0.0/16 --address 203.0.113.7    # this cluster is behind NAT`,
-		"link add": `  skein link add east --token-file token`,
-		"link list": `  skein link list
-  skein link list -o json`,
-		"link remove": `  skein link remove west`,
-		"link resume": `  skein link resume                           # the cluster that was backed up is gone for good`,
 		"token": `  skein token create
   skein token list
   skein token revoke abcdef`,
@@ -88,7 +78,23 @@ func listExamples() map[string]string {
 	}
 	maps.Copy(all, listImageAndLabExamples())
 	maps.Copy(all, listSnapshotExamples())
+	maps.Copy(all, listLinkExamples())
 	return all
+}
+
+func listLinkExamples() map[string]string {
+	return map[string]string{
+		"link": `  skein link token west --pods 10.245.0.0/16 > token    # in east
+  skein link add east --token-file token                # in west
+  skein link list`,
+		"link token": `  (umask 077; skein link token west --pods 10.245.0.0/16 > token)
+  skein link token west --pods 10.245.0.0/16 --address 203.0.113.7    # this cluster is behind NAT`,
+		"link add": `  skein link add east --token-file token`,
+		"link list": `  skein link list
+  skein link list -o json`,
+		"link remove": `  skein link remove west`,
+		"link resume": `  skein link resume                           # the cluster that was backed up is gone for good`,
+	}
 }
 
 func listImageAndLabExamples() map[string]string {

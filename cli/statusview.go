@@ -78,6 +78,11 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 			return err
 		}
 	}
+	return printConcerns(w, m, now)
+}
+
+// printConcerns prints what stands below the machines: keys, links, troubles and backups.
+func printConcerns(w io.Writer, m *status.Mesh, now time.Time) error {
 	if m.Rotation != "" {
 		if _, err := fmt.Fprintln(w, "keys: "+m.Rotation); err != nil {
 			return err

@@ -39,15 +39,15 @@ func IndexSelectors(services cache.SharedIndexInformer) error {
 
 // nameSelector returns the selector in a namespace that has these keys and matches the labels; "" if none does.
 func nameSelector(namespace, keys string, labels map[string]string) string {
-	name := namespace
+	parts := []string{namespace}
 	for key := range strings.SplitSeq(keys, ",") {
 		value, ok := labels[key]
 		if !ok {
 			return ""
 		}
-		name += "," + key + "=" + value
+		parts = append(parts, key+"="+value)
 	}
-	return name
+	return strings.Join(parts, ",")
 }
 
 // ListSelecting returns the Services that select a pod. Its cost goes by the different sets of keys that selectors

@@ -95,13 +95,7 @@ func addRolesOfAllUsers(role func(string, []rbacv1.Subject, ...rbacv1.PolicyRule
 }
 
 func componentAccess() (a Access) {
-	role := func(name string, who []rbacv1.Subject, rules ...rbacv1.PolicyRule) {
-		a.ClusterRoles = append(a.ClusterRoles, &rbacv1.ClusterRole{ObjectMeta: defaultMeta("", name), Rules: rules})
-		a.ClusterRoleBindings = append(a.ClusterRoleBindings, &rbacv1.ClusterRoleBinding{
-			ObjectMeta: defaultMeta("", name), Subjects: who,
-			RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: name},
-		})
-	}
+	role := a.addBoundRole
 	record := newRule("", resourceNames("events"), "create", "patch", "update")
 	record.APIGroups = append(record.APIGroups, "events.k8s.io")
 	// The loop of all controllers records events for objects that it gives up.
@@ -187,4 +181,13 @@ func componentAccess() (a Access) {
 		newRule("snapshot.storage.k8s.io", resourceNames("volumesnapshotcontents/status"), "update"),
 		record)
 	return a
+}
+
+// addBoundRole adds a ClusterRole and its binding.
+func (a *Access) addBoundRole(name string, who []rbacv1.Subject, rules ...rbacv1.PolicyRule) {
+	a.ClusterRoles = append(a.ClusterRoles, &rbacv1.ClusterRole{ObjectMeta: defaultMeta("", name), Rules: rules})
+	a.ClusterRoleBindings = append(a.ClusterRoleBindings, &rbacv1.ClusterRoleBinding{
+		ObjectMeta: defaultMeta("", name), Subjects: who,
+		RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: name},
+	})
 }

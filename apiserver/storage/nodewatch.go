@@ -111,9 +111,9 @@ func (w *nodeWatch) catchUp(ctx context.Context, from store.Revision) ([]*store.
 			return nil, from, err
 		}
 		var own context.Context
-		own, d.stop = context.WithCancel(context.Background())
+		own, d.stop = context.WithCancel(context.WithoutCancel(ctx)) // it outlives the request that needs it first
 		d.through, d.attached = through, map[string]map[*nodeWatch]bool{}
-		go w.s.dispatchEvents(own, shared, w.attrs) //nolint:contextcheck // it outlives the request that needs it first
+		go w.s.dispatchEvents(own, shared, w.attrs)
 	}
 	if d.attached[w.node] == nil {
 		d.attached[w.node] = map[*nodeWatch]bool{}

@@ -26,12 +26,10 @@ func makePacket(protocol uint8, from, to string, flags byte) []byte {
 	return p
 }
 
-// runInBubble first empties yamux's pool of timers: those of one bubble must not be used in another.
-func runInBubble(t *testing.T, f func(*testing.T)) {
-	t.Helper()
+// emptyPools drops yamux's timers: those of one bubble must not be used in another.
+func emptyPools() {
 	runtime.GC()
 	runtime.GC()
-	synctest.Test(t, f)
 }
 
 func parseRanges(text string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(text)} }
@@ -92,7 +90,8 @@ func (m *machine) hasReceived() bool {
 }
 
 func TestALinkedMeshReachesOnlyWhatIsExportedAndReplies(t *testing.T) {
-	runInBubble(t, func(t *testing.T) {
+	emptyPools()
+	synctest.Test(t, func(t *testing.T) {
 		gateway, inner := startMachine(t, "1", "gateway", "10.1.0.0/24"), startMachine(t, "1", "inner", "10.1.1.0/24")
 		other, third := startMachine(t, "2", "other", "10.0.0.0/8"), startMachine(t, "3", "third", "10.3.0.0/24") // other sends in any name
 		connect(t.Context(), gateway, inner, Neighbor{Name: "gateway", Ranges: parseRanges("10.1.0.0/24")}, Neighbor{Name: "inner", Ranges: parseRanges("10.1.1.0/24")})
@@ -132,7 +131,8 @@ func TestALinkedMeshReachesOnlyWhatIsExportedAndReplies(t *testing.T) {
 
 func TestASessionEndsWithSilenceOrAPing(t *testing.T) {
 	for want, says := range map[string][]byte{"timeout": nil, "ping": {0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 7}} {
-		runInBubble(t, func(t *testing.T) {
+		emptyPools()
+		synctest.Test(t, func(t *testing.T) {
 			near, far := net.Pipe()
 			go io.Copy(io.Discard, far) //nolint:errcheck // until it is closed
 			go far.Write(says)          //nolint:errcheck // likewise

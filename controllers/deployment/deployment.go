@@ -139,8 +139,9 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if err != nil {
 		return 0, err
 	}
-	share, known := clusterset.Share{Replicas: ptr.Deref(d.Spec.Replicas, 1)}, true
+	share := clusterset.Share{Replicas: ptr.Deref(d.Spec.Replicas, 1)}
 	if c.spreader != nil && clusterset.IsSpread(d) {
+		var known bool
 		if share, known = c.spreader.FindShare(d); !known {
 			return time.Second, nil
 		}

@@ -94,8 +94,8 @@ func findCondition(all []corev1.NodeCondition, t corev1.NodeConditionType) *core
 	return nil
 }
 
-func conditionStatus(node *corev1.Node, t corev1.NodeConditionType) corev1.ConditionStatus {
-	if c := findCondition(node.Status.Conditions, t); c != nil {
+func readyStatus(node *corev1.Node) corev1.ConditionStatus {
+	if c := findCondition(node.Status.Conditions, corev1.NodeReady); c != nil {
 		return c.Status
 	}
 	return ""
@@ -113,7 +113,7 @@ const excludeDisruptionLabel = "node.kubernetes.io/exclude-disruption"
 func MassLoss(nodes []*corev1.Node, peers []member.Peer, share float64, now time.Time) bool {
 	down, total := 0, 0
 	for _, n := range nodes {
-		ready := conditionStatus(n, corev1.NodeReady)
+		ready := readyStatus(n)
 		if _, ok := n.Labels[excludeDisruptionLabel]; ok || ready == "" {
 			continue
 		}

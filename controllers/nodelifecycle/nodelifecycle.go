@@ -137,7 +137,7 @@ func (c *Controller) keysOfPod(obj any) []run.Key {
 }
 
 func isReady(node *corev1.Node) bool {
-	return conditionStatus(node, corev1.NodeReady) == corev1.ConditionTrue
+	return readyStatus(node) == corev1.ConditionTrue
 }
 
 // podChanged drops updates of a pod's status.
@@ -234,7 +234,7 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if err != nil {
 		return 0, err
 	}
-	if conditionStatus(node, corev1.NodeReady) != corev1.ConditionTrue && isTainted(node, corev1.TaintNodeOutOfService) {
+	if readyStatus(node) != corev1.ConditionTrue && isTainted(node, corev1.TaintNodeOutOfService) {
 		health = OutOfService
 	}
 	evictWait, err := c.evictPods(ctx, node, health, now)

@@ -60,7 +60,7 @@ func taintsByConditions(node *corev1.Node) []corev1.Taint {
 			out = append(out, corev1.Taint{Key: key, Effect: e})
 		}
 	}
-	switch conditionStatus(node, corev1.NodeReady) {
+	switch readyStatus(node) {
 	case corev1.ConditionFalse:
 		add(corev1.TaintNodeNotReady, corev1.TaintEffectNoSchedule, corev1.TaintEffectNoExecute)
 	case corev1.ConditionUnknown:

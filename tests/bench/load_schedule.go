@@ -193,8 +193,9 @@ func (o loadOptions) schedulePods(ctx context.Context) (loadResult, error) {
 		return nil
 	}
 	churned := make(chan error, 1)
-	if churned <- nil; all[i].beside != nil {
-		<-churned
+	if all[i].beside == nil {
+		close(churned)
+	} else {
 		go func() { churned <- all[i].beside(ctx, c, namespace) }()
 	}
 	begin := time.Now()
