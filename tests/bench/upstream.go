@@ -69,8 +69,8 @@ func (u *upstream) startAll(ctx context.Context) error {
 		return err
 	}
 	client := []string{"--kubeconfig", file("kubeconfig"), "--leader-elect=false", "--secure-port=0"}
-	unlimited := "{apiVersion: kubescheduler.config.k8s.io/v1, kind: KubeSchedulerConfiguration, leaderElection: {leaderElect: false}, " +
-		"clientConnection: {qps: 100000, burst: 100000, kubeconfig: " + file("kubeconfig") + "}}"
+	unlimited := "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration\nleaderElection: {leaderElect: false}\n" +
+		"clientConnection: {qps: 100000, burst: 100000, kubeconfig: " + file("kubeconfig") + "}"
 	return errors.Join(os.WriteFile(file("scheduler.yaml"), []byte(unlimited), 0o600),
 		u.startProgram(ctx, "kube-scheduler", "--config", file("scheduler.yaml"), "--secure-port=0"),
 		// The nodes have no kubelets.
