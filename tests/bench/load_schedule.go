@@ -15,6 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/cache"
+	watchtools "k8s.io/client-go/tools/watch"
 
 	"skein.dev/skein/api/sleep"
 )
@@ -151,6 +153,18 @@ func createNamespace(ctx context.Context, c *kubernetes.Clientset) (string, erro
 	})
 }
 
+// watchBound watches for measured pods that get a node. It begins anew where it was: upstream ends a watch that lags.
+func watchBound(ctx context.Context, c *kubernetes.Clientset, namespace string) (*watchtools.RetryWatcher, error) {
+	now, err := c.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{Limit: 1})
+	if err != nil {
+		return nil, err
+	}
+	bound := cache.NewFilteredListWatchFromClient(c.CoreV1().RESTClient(), "pods", namespace, func(o *metav1.ListOptions) {
+		o.LabelSelector, o.FieldSelector = "app=measured", "spec.nodeName!="
+	})
+	return watchtools.NewRetryWatcherWithContext(ctx, now.ResourceVersion, bound)
+}
+
 // schedulePods makes the pods of a workload and returns when all are bound. One worker waits for each pod, and its
 // latencies are from create to bound; several do not wait, and only their rate counts.
 func (o loadOptions) schedulePods(ctx context.Context) (loadResult, error) {
@@ -170,7 +184,7 @@ func (o loadOptions) schedulePods(ctx context.Context) (loadResult, error) {
 		return loadResult{}, err
 	}
 	pods, own := c.CoreV1().Pods(namespace), &metav1.LabelSelector{MatchLabels: map[string]string{"app": "measured"}}
-	bound, err := pods.Watch(ctx, metav1.ListOptions{LabelSelector: "app=measured", FieldSelector: "spec.nodeName!=", ResourceVersion: "0"})
+	bound, err := watchBound(ctx, c, namespace)
 	if err != nil {
 		return loadResult{}, fmt.Errorf("watch pods: %w", err)
 	}
