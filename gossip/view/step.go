@@ -154,6 +154,10 @@ func (m *Machine) handleProbed(r Probed, now time.Time, p *Plan) {
 	}
 	switch {
 	case e.state == member.Left:
+		// It may have started again, and gossip may have missed us with that news. The exchange tells which start it is.
+		if r.Daemon && !e.Worker {
+			p.Rejoin = append(p.Rejoin, e.Member)
+		}
 	case e.crashing:
 		// The daemon may answer right now, but nothing can rely on it until it stays up.
 		if e.state != member.Restarting {
@@ -324,6 +328,9 @@ func (m *Machine) scheduleProbe(e *trackedPeer, now time.Time) {
 			wait = m.timing.Recheck // until gossip has it again
 		}
 	case member.Left:
+		if e.recorded && !e.Worker {
+			wait = m.timing.MaxRecheck
+		}
 	}
 	e.nextProbe = time.Time{}
 	if wait > 0 {

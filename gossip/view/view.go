@@ -115,7 +115,8 @@ type Timing struct {
 	// Retry is the wait between probes of a suspect [300 ms].
 	Retry time.Duration
 	// Recheck is the wait between probes of a stopped or restarting peer, and the first
-	// of a dead one [1 s]; a dead peer's waits double up to MaxRecheck [5 s].
+	// of a dead one [1 s]; a dead peer's waits double up to MaxRecheck [5 s], which is also
+	// the wait for one that has left and is still on record.
 	Recheck, MaxRecheck time.Duration
 	// Forget is how long a peer that left and is on no record stays in sight [1 min].
 	Forget time.Duration

@@ -176,13 +176,24 @@ func TestPlannedLeaveIsLeftAtOnceAndStays(t *testing.T) {
 	s.step(view.Joined{Member: peer("n2", "b1")}) // gossip lags
 	s.step(view.Lost{Name: "n2"})
 	s.is("n2", member.Left)
-	if got := s.wait(time.Hour); len(got) != 0 {
-		t.Errorf("a peer that left was probed: %v", got)
-	}
-	s.is("n2", member.Left)
+	s.step(nobody("n2")).wait(time.Hour)
+	s.step(nobody("n2")).is("n2", member.Left)
 	s.step(view.Recorded{Members: []view.Member{peer("n1", "")}})
 	s.wait(time.Hour)
 	s.is("n2", "")
+}
+
+func TestAPeerThatLeftAndIsBackIsFoundWithoutGossip(t *testing.T) {
+	s := begin(t).step(view.Recorded{Members: []view.Member{peer("n2", "")}}).step(view.Joined{Member: peer("n2", "b1")}).step(answers("n2"))
+	s.step(view.Announced{Name: "n2", Boot: "b1", What: view.Leaving})
+	if got := s.wait(5 * time.Second); len(got) != 1 {
+		t.Fatalf("probed %v, want n2", got)
+	}
+	if s.step(answers("n2")); len(s.plan.Rejoin) != 1 {
+		t.Errorf("rejoins %v, want n2", s.plan.Rejoin)
+	}
+	s.is("n2", member.Left) // the daemon that left answers too, for a moment
+	s.step(view.Joined{Member: peer("n2", "b2")}).is("n2", member.Alive)
 }
 
 func TestNewStartOfAPeerThatSaidGoodbyeIsAlive(t *testing.T) {
