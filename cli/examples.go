@@ -56,8 +56,8 @@ func listExamples() map[string]string {
   skein ca rotate`,
 		"ca status": `  skein ca status
   skein ca status -o json`,
-		"ca rotate": `  skein ca rotate                             # in three months, or with --finish, the old ones go
-  skein remove node3 && skein ca rotate --now # node3 was stolen`,
+		"ca rotate": `  skein ca rotate                                     # in three months, or with --finish, the old ones go
+  skein remove node3 --force && skein ca rotate --now # node3 was stolen`,
 		"sealing-key": `  skein sealing-key list
   skein sealing-key rotate`,
 		"sealing-key list":    `  skein sealing-key list -o yaml`,

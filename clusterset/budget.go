@@ -49,8 +49,8 @@ type usage struct{ entries, cost int }
 
 func newBudget() *budget { return &budget{map[item]int{}, map[string]usage{}} }
 
-// charge puts e, whose JSON has that cost, in the place of the item's former entry. If it does not fit, the item has none.
-func (b *budget) charge(e entry, cost int) (fits bool) {
+// chargeEntry puts e, whose JSON has that cost, in the place of the item's former entry. If it does not fit, the item has none.
+func (b *budget) chargeEntry(e entry, cost int) (fits bool) {
 	if was, had := b.costs[e.item]; had {
 		b.addUsage(e.Key.Namespace, usage{-1, -was})
 		delete(b.costs, e.item)

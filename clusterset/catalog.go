@@ -210,7 +210,7 @@ func (w *catalogWriter) writeEntry(e any) { _ = tunnel.WriteMessage(w, e) }
 // One that does not fit is written as gone, for the reader would refuse the whole catalog.
 func (w *catalogWriter) writeChanged(e entry) (fits bool) {
 	raw, _ := json.Marshal(e) // it has no value that JSON cannot have
-	if !w.used.charge(e, estimateCost(raw)) {
+	if !w.used.chargeEntry(e, estimateCost(raw)) {
 		w.writeChanged(entry{item: e.item})
 		return false
 	}

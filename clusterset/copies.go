@@ -30,7 +30,7 @@ func (r *reconciler) reconcileCopy(ctx context.Context, key types.NamespacedName
 	}
 	if have == nil {
 		for _, origin := range slices.Sorted(maps.Keys(v.entries)) {
-			if want := v.buildCopy(key, origin); want != nil && accepts(ns, origin) {
+			if want := v.buildCopy(key, origin); want != nil && acceptsDeployments(ns, origin) {
 				_, err := client.Create(ctx, want, metav1.CreateOptions{})
 				return r.reportCopy(want, origin, err)
 			}
@@ -43,9 +43,9 @@ func (r *reconciler) reconcileCopy(ctx context.Context, key types.NamespacedName
 	switch want := v.buildCopy(key, origin); {
 	case !isLinked || ns == nil || have.DeletionTimestamp != nil:
 		return nil // an original of this mesh, or what a link has left
-	case isItsOwn && (!accepts(ns, origin) || want == nil && remote.current):
+	case isItsOwn && (!acceptsDeployments(ns, origin) || want == nil && remote.current):
 		return deleteObject(ctx, client.Delete, have)
-	case want == nil || !accepts(ns, origin):
+	case want == nil || !acceptsDeployments(ns, origin):
 		return nil
 	case isItsOwn && !equality.Semantic.DeepEqual(want.Spec.Selector, have.Spec.Selector): // the original was made anew
 		return deleteObject(ctx, client.Delete, have)

@@ -39,8 +39,8 @@ func (r *reconciler) reconcileImport(ctx context.Context, key types.NamespacedNa
 	}
 	reported := r.reportExport(ctx, key, own, merged)
 	have := getObject[mcs.ServiceImport](r.imports, key)
-	if have != nil && have.Labels[merge.ManagedByLabel] != merge.ManagedBy {
-		return reported // another implementation's
+	if isForeign(have) {
+		return reported
 	}
 	// An import keeps its address while a cluster that exports it is out of reach or has no quorum: clients may have it.
 	var lost []string
@@ -73,6 +73,11 @@ func (r *reconciler) reconcileImport(ctx context.Context, key types.NamespacedNa
 	return err
 }
 
+// isForeign reports whether there is an import, and it is another implementation's.
+func isForeign(imp *mcs.ServiceImport) bool {
+	return imp != nil && imp.Labels[merge.ManagedByLabel] != merge.ManagedBy
+}
+
 func describeImport(reason mcs.ServiceImportConditionReason, message string) metav1.Condition {
 	c := metav1.Condition{Type: string(mcs.ServiceImportConditionReady), Status: metav1.ConditionFalse, Reason: string(reason), Message: message}
 	if reason == mcs.ServiceImportReasonReady {
@@ -95,8 +100,9 @@ func listFamilies(ranges []netip.Prefix) (all []corev1.IPFamily) {
 // writeImport writes all objects of an import. The endpoints come first and whatever else fails: those of a
 // lost cluster must go.
 func (r *reconciler) writeImport(ctx context.Context, key types.NamespacedName, m merge.Merged, have *mcs.ServiceImport, lost []string) error {
-	failed := r.writeSlices(ctx, key, m.DeriveSlices(key))
-	want := m.DeriveService(key, listFamilies(r.links.cfg.ServiceRanges))
+	families := listFamilies(r.links.cfg.ServiceRanges)
+	failed := r.writeSlices(ctx, key, m.DeriveSlices(key, families))
+	want := m.DeriveService(key, families, r.findDerivedService(key))
 	svc, err := r.writeService(ctx, key, want)
 	ready := describeImport(mcs.ServiceImportReasonReady, "it has the endpoints of all clusters that are reached")
 	switch failed = errors.Join(failed, err); {
@@ -147,7 +153,12 @@ func (r *reconciler) reportExport(ctx context.Context, key types.NamespacedName,
 	}
 	export, conditions := have.DeepCopy(), []metav1.Condition{merge.CheckService(getObject[corev1.Service](r.services, key))}
 	if own != nil {
-		conditions = append(conditions, own.DescribeReadiness(r.links.cfg.PodRanges), m.DescribeConflict())
+		ready := own.DescribeReadiness(r.links.cfg.PodRanges)
+		if isForeign(getObject[mcs.ServiceImport](r.imports, key)) { // pods are opened by the slices of the own import
+			ready.Status, ready.Reason = metav1.ConditionFalse, string(mcs.ServiceExportReasonFailed)
+			ready.Message = "another implementation's ServiceImport of this name is in the way"
+		}
+		conditions = append(conditions, ready, m.DescribeConflict())
 	} else {
 		meta.RemoveStatusCondition(&export.Status.Conditions, string(mcs.ServiceExportConditionReady))
 		meta.RemoveStatusCondition(&export.Status.Conditions, string(mcs.ServiceExportConditionConflict))
@@ -165,18 +176,22 @@ func (r *reconciler) reportExport(ctx context.Context, key types.NamespacedName,
 	return nil
 }
 
+func (r *reconciler) findDerivedService(key types.NamespacedName) *corev1.Service {
+	return getObject[corev1.Service](r.services, types.NamespacedName{Namespace: key.Namespace, Name: api.DeriveName(key.Name)})
+}
+
 // writeService makes the derived Service as wanted, or with nil deletes it. It returns the one that is there
 // then, also after an error.
 func (r *reconciler) writeService(ctx context.Context, key types.NamespacedName, want *corev1.Service) (*corev1.Service, error) {
 	client := r.kit.Client.CoreV1().Services(key.Namespace)
-	have := getObject[corev1.Service](r.services, types.NamespacedName{Namespace: key.Namespace, Name: api.DeriveName(key.Name)})
+	have := r.findDerivedService(key)
 	isHeadless := func(s *corev1.Service) bool { return s.Spec.ClusterIP == corev1.ClusterIPNone }
 	switch {
 	case have != nil && have.Labels[merge.ManagedByLabel] != merge.ManagedBy && want != nil:
 		return nil, fmt.Errorf("the Service %s is in the way", have.Name)
 	case have != nil && have.Labels[merge.ManagedByLabel] != merge.ManagedBy:
 		return nil, nil
-	case have != nil && (want == nil || isHeadless(have) != isHeadless(want) || !slices.Equal(have.Spec.IPFamilies, want.Spec.IPFamilies)):
+	case have != nil && (want == nil || isHeadless(have) != isHeadless(want) || slices.Index(have.Spec.IPFamilies, want.Spec.IPFamilies[0]) != 0):
 		if err := deleteObject(ctx, client.Delete, have); err != nil { // these cannot be changed
 			return have, err
 		}
@@ -194,11 +209,12 @@ func (r *reconciler) writeService(ctx context.Context, key types.NamespacedName,
 	}
 	svc := have.DeepCopy()
 	svc.Spec = want.Spec
-	svc.Spec.ClusterIP, svc.Spec.ClusterIPs = have.Spec.ClusterIP, have.Spec.ClusterIPs
+	svc.Spec.ClusterIP, svc.Spec.ClusterIPs = have.Spec.ClusterIP, have.Spec.ClusterIPs[:min(len(have.Spec.ClusterIPs), len(want.Spec.IPFamilies))]
 	if maps.Copy(svc.Labels, want.Labels); equality.Semantic.DeepEqual(svc, have) {
 		return have, nil
 	}
-	if _, err := client.Update(ctx, svc, metav1.UpdateOptions{}); err != nil {
+	svc, err := client.Update(ctx, svc, metav1.UpdateOptions{}) // it may have got a second address
+	if err != nil {
 		return have, fmt.Errorf("update derived Service: %w", err)
 	}
 	return svc, nil

@@ -65,8 +65,8 @@ func onChange(note func(obj any)) cache.ResourceEventHandler {
 	}
 }
 
-// signal puts a value into c, of capacity 1, unless it has one.
-func signal(c chan<- struct{}) {
+// wakeLoop puts a value into c, of capacity 1, unless it has one.
+func wakeLoop(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:

@@ -100,7 +100,7 @@ func (m *Importer) updateRemotes(ctx context.Context) map[string]*remote {
 		}
 	}
 	if changed {
-		signal(m.resync)
+		wakeLoop(m.resync)
 	}
 	return maps.Clone(m.remotes)
 }
@@ -182,10 +182,10 @@ func (m *Importer) readCatalog(ctx context.Context, r *remote, from io.Reader, c
 			defer m.endReading(r)
 			completed(e.Current)
 		}
-		if !e.distrust(r.link) {
+		if !e.keepCredible(r.link) {
 			continue
 		}
-		if !used.charge(e, cost) {
+		if !used.chargeEntry(e, cost) {
 			return errCatalogTooLarge
 		}
 		m.mu.Lock()
@@ -203,8 +203,8 @@ func (m *Importer) readCatalog(ctx context.Context, r *remote, from io.Reader, c
 	}
 }
 
-// distrust leaves of e what may be believed of that mesh, and reports whether that is anything.
-func (e *entry) distrust(from link) bool {
+// keepCredible leaves of e what may be believed of that mesh, and reports whether that is anything.
+func (e *entry) keepCredible(from link) bool {
 	if len(validation.IsDNS1123Label(e.Key.Namespace)) > 0 || len(validation.IsDNS1123Subdomain(e.Key.Name)) > 0 {
 		return false
 	}
@@ -238,7 +238,7 @@ func (m *Importer) beginReading(ctx context.Context, r *remote, entries map[item
 		m.log.InfoContext(ctx, "linked cluster is read", "link", r.Name, "entries", len(entries), "quorum", current)
 	}
 	r.setCatalog(entries, current)
-	signal(m.resync)
+	wakeLoop(m.resync)
 }
 
 func (m *Importer) endReading(r *remote) {

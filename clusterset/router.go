@@ -101,7 +101,7 @@ func (r *Router) Run(ctx context.Context) error {
 	for _, informer := range []cache.SharedIndexInformer{r.slices, r.services} {
 		watching.add(informer, func(o metav1.Object) {
 			if keys, _ := indexDerived(o); keys != nil {
-				signal(r.derivedChanged)
+				wakeLoop(r.derivedChanged)
 			}
 		})
 	}

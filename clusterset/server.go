@@ -86,7 +86,7 @@ func (k *Links) inviteMesh(ctx context.Context, i api.Invitation) (api.Token, er
 		}
 		return r.addLink(l, k.listUsedRanges())
 	})
-	return api.Token{Token: t.encode()}, err
+	return api.Token{Token: t.encodeText()}, err
 }
 
 // addLink makes this mesh's end of the link that the token invites to. The key is on record before the other

@@ -199,8 +199,8 @@ func isLocalAnnotation(name string) bool {
 	return name == corev1.LastAppliedConfigAnnotation || strings.HasPrefix(name, "deployment.kubernetes.io/")
 }
 
-// accepts reports whether the namespace takes Deployments of the linked mesh.
-func accepts(ns *corev1.Namespace, link string) bool {
+// acceptsDeployments reports whether the namespace takes Deployments of the linked mesh.
+func acceptsDeployments(ns *corev1.Namespace, link string) bool {
 	return ns != nil && slices.ContainsFunc(strings.Split(ns.Annotations[api.AcceptAnnotation], ","), func(name string) bool { return strings.TrimSpace(name) == link })
 }
 

@@ -26,7 +26,7 @@ type token struct {
 	ToRanges []netip.Prefix `json:"toRanges"`
 }
 
-func (t token) encode() string {
+func (t token) encodeText() string {
 	raw, _ := json.Marshal(t) // it has no value that JSON cannot have
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(raw)
 }

@@ -93,7 +93,7 @@ func New(c Config) (*DNS, error) {
 	x := newIndex()
 	d.resolver = &resolver{
 		zone:    &zone{domain: c.Domain, ttl: c.TTL, servers: c.Addresses, index: x},
-		imports: &zone{domain: clusterset.Domain, ttl: c.TTL, servers: c.Addresses, index: newIndex()},
+		imports: &zone{domain: clusterset.Domain, ttl: c.TTL, servers: c.Addresses, index: newIndex(), ofImports: true},
 		forward: newForwarder(c.CacheEntries),
 	}
 	d.resolver.forward.counts = d.counts

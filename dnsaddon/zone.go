@@ -18,8 +18,11 @@ type zoneAnswer struct {
 	serviceExists bool
 }
 
-// specVersion is the supported version of the Kubernetes DNS specification.
-const specVersion = "1.1.0"
+// The supported versions of Kubernetes' DNS specification, and of KEP-1645's for the cluster set.
+const (
+	specVersion           = "1.1.0"
+	clusterSetSpecVersion = "1.0.0"
+)
 
 // zone answers questions for the cluster's domain from an index. It has no state
 // of its own and is safe for concurrent use.
@@ -28,6 +31,8 @@ type zone struct {
 	ttl     uint32
 	servers []netip.Addr
 	index   *index
+	// ofImports: it is the cluster set's, which has no names of pods' addresses.
+	ofImports bool
 }
 
 // relativeName returns the part of a name before the zone, without the dot, and
@@ -62,14 +67,20 @@ func (z *zone) lookupName(qname, rel string, qtype uint16) zoneAnswer {
 		if qtype != dns.TypeTXT {
 			return zoneAnswer{}
 		}
-		return zoneAnswer{records: []dns.RR{&dns.TXT{Hdr: z.recordHeader(qname, dns.TypeTXT), Txt: []string{specVersion}}}}
+		version := specVersion
+		if z.ofImports {
+			version = clusterSetSpecVersion
+		}
+		return zoneAnswer{records: []dns.RR{&dns.TXT{Hdr: z.recordHeader(qname, dns.TypeTXT), Txt: []string{version}}}}
 	}
 	rest, top := cutLastLabel(rel)
 	switch top {
 	case "svc":
 		return z.answerService(qname, rest, qtype)
 	case "pod":
-		return z.answerPod(qname, rest, qtype)
+		if !z.ofImports {
+			return z.answerPod(qname, rest, qtype)
+		}
 	case "dns":
 		if rest == "" {
 			return zoneAnswer{}

@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	cloudprovider "k8s.io/cloud-provider"
 
+	cloudapi "k8s.io/cloud-provider/api"
 	"skein.dev/skein/api/rootfile"
 )
 
@@ -74,6 +75,9 @@ func (c *Client) callMethod(ctx context.Context, name string, timeout time.Durat
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := c.conn.Invoke(ctx, "/"+serviceName+"/"+name, &in, &out)
+	if err == nil && out.Retry != nil {
+		return reply{}, cloudapi.NewRetryError(out.Retry.Message, max(time.Second, time.Duration(out.Retry.Seconds*float64(time.Second))))
+	}
 	if err == nil {
 		return out, nil
 	}

@@ -40,6 +40,13 @@ type reply struct {
 	Metadata *cloudprovider.InstanceMetadata `json:"metadata,omitempty"`
 	Status   *corev1.LoadBalancerStatus      `json:"status,omitempty"`
 	Routes   []*cloudprovider.Route          `json:"routes,omitempty"`
+	Retry    *retry                          `json:"retry,omitempty"`
+}
+
+// retry is upstream's RetryError: the change is under way, and is to be asked for again after that time.
+type retry struct {
+	Message string  `json:"message"`
+	Seconds float64 `json:"seconds"`
 }
 
 // What a provider may offer.

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	cloudprovider "k8s.io/cloud-provider"
+	cloudapi "k8s.io/cloud-provider/api"
 	"k8s.io/cloud-provider/fake"
 )
 
@@ -93,5 +95,13 @@ func TestAnEmptyReplyIsNoAnswer(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "reply lacks") {
 			t.Errorf("call %d: got %v", i, err)
 		}
+	}
+}
+
+func TestAProviderSaysWhenToAskAgain(t *testing.T) {
+	c := connectTo(t, &fake.Cloud{EnableInstancesV2: true, Err: cloudapi.NewRetryError("provisioning", 10*time.Second)})
+	err := c.EnsureLoadBalancerDeleted(t.Context(), "mesh", &corev1.Service{})
+	if later, ok := errors.AsType[*cloudapi.RetryError](err); !ok || later.RetryAfter() != 10*time.Second || later.Error() != "provisioning" {
+		t.Errorf("got %#v, want to ask again in 10 s", err)
 	}
 }

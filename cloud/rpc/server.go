@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 	cloudprovider "k8s.io/cloud-provider"
+	cloudapi "k8s.io/cloud-provider/api"
 )
 
 // Serve answers for a provider on l until ctx ends, and closes l. Whoever can connect can have the
@@ -41,7 +42,11 @@ func adaptMethod(m method) grpc.MethodHandler {
 			return nil, err
 		}
 		var out reply
-		if err := m(ctx, &in, &out); err != nil {
+		err := m(ctx, &in, &out)
+		if later, ok := errors.AsType[*cloudapi.RetryError](err); ok {
+			return &reply{Retry: &retry{later.Error(), later.RetryAfter().Seconds()}}, nil
+		}
+		if err != nil {
 			return nil, encodeError(err)
 		}
 		return &out, nil

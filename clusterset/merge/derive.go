@@ -22,11 +22,15 @@ const (
 )
 
 // DeriveService returns the Service that carries the import in a cluster with these families, nil if
-// the import has none of them. It has no addresses yet.
-func (m Merged) DeriveService(key types.NamespacedName, families []corev1.IPFamily) *corev1.Service {
+// the import has none of them. It has no addresses yet. The primary family of have, the Service that
+// is there or nil, stays that if it can: so does its address.
+func (m Merged) DeriveService(key types.NamespacedName, families []corev1.IPFamily, have *corev1.Service) *corev1.Service {
 	common := slices.DeleteFunc(slices.Clone(m.Spec.IPFamilies), func(f corev1.IPFamily) bool { return !slices.Contains(families, f) })
 	if len(common) == 0 {
 		return nil
+	}
+	if have != nil && len(have.Spec.IPFamilies) > 0 && slices.Index(common, have.Spec.IPFamilies[0]) > 0 {
+		slices.Reverse(common)
 	}
 	svc := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{
@@ -70,14 +74,18 @@ func (m Merged) DeriveImport(key types.NamespacedName, derived *corev1.Service) 
 	return imp
 }
 
-// DeriveSlices returns the EndpointSlices of the derived Service: one for each of each export. A port leads
-// only to the clusters that export it under that name and number.
-func (m Merged) DeriveSlices(key types.NamespacedName) []*discoveryv1.EndpointSlice {
+// DeriveSlices returns the EndpointSlices of the derived Service: one for each that an export has in one of
+// the cluster's families.
+func (m Merged) DeriveSlices(key types.NamespacedName, families []corev1.IPFamily) []*discoveryv1.EndpointSlice {
 	derived := clusterset.DeriveName(key.Name)
 	var all []*discoveryv1.EndpointSlice
 	for _, e := range m.Exports {
+		e = e.KeepEndpoints(func(endpoint *discoveryv1.Endpoint) bool {
+			endpoint.Hints = m.deriveHints(endpoint, e.Cluster)
+			return true
+		})
 		for _, s := range e.Slices {
-			if s.AddressType != discoveryv1.AddressTypeIPv4 && s.AddressType != discoveryv1.AddressTypeIPv6 {
+			if !slices.Contains(families, corev1.IPFamily(s.AddressType)) {
 				continue
 			}
 			all = append(all, &discoveryv1.EndpointSlice{
@@ -87,12 +95,42 @@ func (m Merged) DeriveSlices(key types.NamespacedName) []*discoveryv1.EndpointSl
 						discoveryv1.LabelServiceName: derived, discoveryv1.LabelManagedBy: ManagedBy, mcs.LabelServiceName: key.Name, mcs.LabelSourceCluster: e.Cluster,
 					},
 				},
-				AddressType: s.AddressType, Endpoints: s.Endpoints,
-				Ports: slices.DeleteFunc(slices.Clone(s.Ports), func(p discoveryv1.EndpointPort) bool { return !m.hasPortOf(e, ptr.Deref(p.Name, "")) }),
+				AddressType: s.AddressType, Endpoints: s.Endpoints, Ports: m.derivePorts(e, s),
 			})
 		}
 	}
 	return all
+}
+
+// derivePorts returns the ports of a slice of e. One of the import's leads only to the clusters that export it
+// under that name and number. The others get names that it has not: the proxy ignores them, and they are still
+// open to clients of pods' own addresses, and to a cluster that sees other exports.
+func (m Merged) derivePorts(e Export, s Slice) []discoveryv1.EndpointPort {
+	ports := slices.Clone(s.Ports)
+	for i, p := range ports {
+		if name := ptr.Deref(p.Name, ""); !m.hasPortOf(e, name) {
+			ports[i].Name = new("collides-" + clusterset.HashNames(name))
+		}
+	}
+	return ports
+}
+
+// deriveHints returns the hints that the import's trafficDistribution gives an endpoint of that cluster (KEP-4444, KEP-3015).
+func (m Merged) deriveHints(e *discoveryv1.Endpoint, cluster string) *discoveryv1.EndpointHints {
+	if m.Spec.TrafficDistribution == nil {
+		return nil
+	}
+	var hints discoveryv1.EndpointHints
+	if zone := ptr.Deref(e.Zone, ""); zone != "" {
+		hints.ForZones = []discoveryv1.ForZone{{Name: zone}}
+	}
+	if *m.Spec.TrafficDistribution == corev1.ServiceTrafficDistributionPreferSameNode { // hints count only if all endpoints have some
+		hints.ForNodes = []discoveryv1.ForNode{{Name: ptr.Deref(e.NodeName, cluster+".clusterset.invalid")}}
+	}
+	if hints.ForZones == nil && hints.ForNodes == nil {
+		return nil
+	}
+	return &hints
 }
 
 // hasPortOf reports whether the import has the export's port of that name.

@@ -12,6 +12,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	apivalidation "k8s.io/apimachinery/pkg/api/validation"
+	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
+	"k8s.io/apimachinery/pkg/util/validation/field"
 	"skein.dev/skein/api/clusterset"
 )
 
@@ -91,9 +94,6 @@ func (e Export) Distrust(cluster string, ranges []netip.Prefix) Export {
 	e.Cluster, e.Spec.Ports = cluster, e.Spec.Ports[:min(len(e.Spec.Ports), MaxPorts)]
 	e = e.KeepEndpoints(func(endpoint *discoveryv1.Endpoint) bool {
 		endpoint.NodeName, endpoint.TargetRef, endpoint.DeprecatedTopology = nil, nil, nil
-		if h := endpoint.Hints; h != nil && len(h.ForNodes) > 0 { // hints count only if all endpoints have some
-			h.ForNodes = []discoveryv1.ForNode{{Name: cluster + ".clusterset.invalid"}}
-		}
 		return isWithin(endpoint, ranges)
 	})
 	e.Slices = slices.DeleteFunc(e.Slices, func(s Slice) bool { return len(s.Endpoints) == 0 })
@@ -110,6 +110,17 @@ func isWithin(e *discoveryv1.Endpoint, ranges []netip.Prefix) bool {
 	})
 }
 
+// validateMetadata returns why a ServiceImport cannot have the exported labels and annotations. Their kind does not check them.
+func (e Export) validateMetadata() error {
+	errs := append(metavalidation.ValidateLabels(e.Labels, field.NewPath("spec", "exportedLabels")),
+		apivalidation.ValidateAnnotations(e.Annotations, field.NewPath("spec", "exportedAnnotations"))...)
+	if len(errs) == 0 {
+		return nil
+	}
+	// Always the same one, or the export's status would be written for ever.
+	return slices.MinFunc(errs, func(a, b *field.Error) int { return cmp.Compare(a.Error(), b.Error()) })
+}
+
 // DescribeReadiness returns the condition Ready of an export of this cluster, which has these pod ranges.
 func (e Export) DescribeReadiness(ranges []netip.Prefix) metav1.Condition {
 	outside := 0
@@ -122,6 +133,11 @@ func (e Export) DescribeReadiness(ranges []netip.Prefix) metav1.Condition {
 	switch {
 	case e.Cluster == "":
 		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonPending, "this cluster is linked to no other: see `skein link list`")
+	case e.validateMetadata() != nil:
+		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonFailed,
+			fmt.Sprintf("it is imported without labels and annotations: %.1000s", e.validateMetadata()))
+	case len(e.Spec.Ports) == 0:
+		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonFailed, "the Service has no ports: other clusters reach only those that it declares")
 	case len(e.Spec.Ports) > MaxPorts:
 		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonFailed, fmt.Sprintf("other clusters get only the first %d ports", MaxPorts))
 	case outside > 0:

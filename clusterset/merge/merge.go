@@ -34,11 +34,14 @@ func Merge(exports []Export) Merged {
 		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Cluster, b.Cluster))
 	})
 	oldest := exports[0]
-	m := Merged{Exports: exports, Spec: *oldest.Spec.DeepCopy(), Labels: oldest.Labels, Annotations: oldest.Annotations}
+	m := Merged{Exports: exports, Spec: *oldest.Spec.DeepCopy()}
+	if oldest.validateMetadata() == nil {
+		m.Labels, m.Annotations = oldest.Labels, oldest.Annotations
+	}
 	m.Spec.Ports, m.Spec.IPs = []mcs.ServicePort{}, nil
 	for _, e := range exports {
 		for _, p := range e.Spec.Ports {
-			if !slices.ContainsFunc(m.Spec.Ports, func(have mcs.ServicePort) bool { return collide(have, p) }) {
+			if !slices.ContainsFunc(m.Spec.Ports, func(have mcs.ServicePort) bool { return isCollision(have, p) }) {
 				m.Spec.Ports = append(m.Spec.Ports, p)
 			}
 		}
@@ -49,8 +52,8 @@ func Merge(exports []Export) Merged {
 	return m
 }
 
-// collide reports whether one Service cannot have both ports. One without a name must be the only one.
-func collide(a, b mcs.ServicePort) bool {
+// isCollision reports whether one Service cannot have both ports. One without a name must be the only one.
+func isCollision(a, b mcs.ServicePort) bool {
 	return a.Name == b.Name || a.Name == "" || b.Name == "" || a.Port == b.Port && a.Protocol == b.Protocol
 }
 

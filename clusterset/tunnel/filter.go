@@ -79,8 +79,8 @@ func (f *filter) sweepLocked(now time.Time) {
 	}
 }
 
-// admits reports whether a packet of the mesh with these ranges may reach its pod.
-func (f *filter) admits(p packet, ranges []netip.Prefix) bool {
+// admitsPacket reports whether a packet of the mesh with these ranges may reach its pod.
+func (f *filter) admitsPacket(p packet, ranges []netip.Prefix) bool {
 	if p.offset != 0 {
 		// Without its first fragment it is worth nothing, unless it rewrites the flags of TCP (RFC 1858).
 		return p.protocol != protoTCP || p.offset >= 20

@@ -170,7 +170,7 @@ func (r *Router) routeReceived(far Neighbor, b []byte) {
 	case far.Link != "" && !isTheirs:
 	case containsAddr(r.cfg.PodCIDRs, p.to):
 		route, device := t.findRoute(p.from), r.device.Load()
-		if !far.Worker && route != nil && device != nil && r.filter.admits(p, route.Ranges) {
+		if !far.Worker && route != nil && device != nil && r.filter.admitsPacket(p, route.Ranges) {
 			_, _ = (*device).Write(b) // it is lost, as packets may be
 		}
 	case far.Link != "":

@@ -165,7 +165,7 @@ func FuzzFilter(f *testing.F) {
 	f.Add(append(makePacket(protoICMP, "10.2.0.5:768", "10.1.1.5:0", 0)[:28], makePacket(protoUDP, "10.1.1.5:1", "10.2.0.5:2", 0)...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		p, ok := parsePacket(b)
-		if ok && (&filter{}).admits(p, parseRanges("10.2.0.0/16")) && p.offset == 0 && p.protocol != protoICMP && p.protocol != protoICMPv6 && !p.continuesTCP() {
+		if ok && (&filter{}).admitsPacket(p, parseRanges("10.2.0.0/16")) && p.offset == 0 && p.protocol != protoICMP && p.protocol != protoICMPv6 && !p.continuesTCP() {
 			t.Errorf("%x passes though nothing is exported", b)
 		}
 	})

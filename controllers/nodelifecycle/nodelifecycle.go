@@ -130,14 +130,10 @@ func (c *Controller) keysOfPod(obj any) []run.Key {
 		return nil
 	}
 	node, err := c.nodes.Get(p.Spec.NodeName)
-	if err != nil || isReady(node) && !slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Effect == corev1.TaintEffectNoExecute }) {
+	if err != nil || component.IsReady(node) && !slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Effect == corev1.TaintEffectNoExecute }) {
 		return nil
 	}
 	return []run.Key{{Name: node.Name}}
-}
-
-func isReady(node *corev1.Node) bool {
-	return readyStatus(node) == corev1.ConditionTrue
 }
 
 // podChanged drops updates of a pod's status.
@@ -355,7 +351,7 @@ func (c *Controller) updateTaints(ctx context.Context, node *corev1.Node, peers 
 func (c *Controller) checkMassLoss(node *corev1.Node, peers []member.Peer, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.massLoss && isReady(node) {
+	if !c.massLoss && component.IsReady(node) {
 		return false
 	}
 	all, _ := c.nodes.List(labels.Everything()) // a lister over a store never fails

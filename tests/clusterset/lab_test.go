@@ -89,9 +89,14 @@ func makeLabs() error {
 	return errors.Join(linkLabs(), waitForKinds())
 }
 
+// listPodRanges returns those of the lab with that number.
+func listPodRanges(number int) string {
+	v4, v6 := fmt.Sprintf("10.%d.0.0/16", 244+number), fmt.Sprintf("fd00:10:%d::/56", 244+number)
+	return map[string]string{"ipv4": v4, "ipv6": v6, "dual": v4 + "," + v6}[*family]
+}
+
 func linkLabs() error {
-	pods := map[string]string{"ipv4": "10.245.0.0/16", "ipv6": "fd00:10:245::/56", "dual": "10.245.0.0/16,fd00:10:245::/56"}
-	token, err := east.try("link", "token", "west", "--pods", pods[*family], "--users")
+	token, err := east.try("link", "token", "west", "--pods", listPodRanges(1), "--users")
 	if err == nil {
 		_, err = west.feed(token, "link", "add", "east", "--token-file", "-")
 	}

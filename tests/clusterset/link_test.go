@@ -135,33 +135,39 @@ func TestOneGatewayIsEnoughAndConnectionsOutliveIt(t *testing.T) {
 	}
 }
 
-func TestTheOtherClusterTakesOverFromOneThatIsLost(t *testing.T) {
-	ns := makeNamespace(t)
-	manifest := func(name string) string {
-		text, err := os.ReadFile(filepath.Join(*build, "../examples/linked", name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
+func readExample(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(*build, "../examples/linked", name))
+	if err != nil {
+		t.Fatal(err)
 	}
-	expectPods := func(m *mesh, want int) {
-		t.Helper()
+	return string(text)
+}
+
+// expectPods waits until each mesh has so many pods of the example, all ready.
+func expectPods(t *testing.T, namespace string, counts map[*mesh]int) {
+	t.Helper()
+	for m, want := range counts {
 		eventually(t, func() error {
-			out, err := m.try("get", "pods", "-n", ns, "-l", "app=hello", "--no-headers")
+			out, err := m.try("get", "pods", "-n", namespace, "-l", "app=hello", "--no-headers")
 			if got := strings.Count(out, "1/1"); err != nil || got != want || strings.Count(out, "hello-") != want {
 				return fmt.Errorf("%s has not %d ready pods: %v\n%s", m.name, want, err, out)
 			}
 			return nil
 		})
 	}
-	east.apply(t, ns, manifest("deployment.yaml"))
+}
+
+func TestTheOtherClusterTakesOverFromOneThatIsLost(t *testing.T) {
+	ns := makeNamespace(t)
+	east.apply(t, ns, readExample(t, "deployment.yaml"))
 	east.expect(t, "accept-deployments-from=east", "events", "-n", ns, "--for", "deployment/hello")
-	expectPods(east, 6)
+	expectPods(t, ns, map[*mesh]int{east: 6})
 	west.run(t, "annotate", "namespace", ns, "mesh.skein.dev/accept-deployments-from=east")
-	east.apply(t, ns, manifest("service.yaml"))
-	west.apply(t, ns, manifest("service.yaml"))
-	expectPods(west, 2)
-	expectPods(east, 4)
+	east.apply(t, ns, readExample(t, "service.yaml"))
+	west.apply(t, ns, readExample(t, "service.yaml"))
+	expectPods(t, ns, map[*mesh]int{west: 2})
+	expectPods(t, ns, map[*mesh]int{east: 4})
 	east.run(t, "set", "env", "-n", ns, "deployment/hello", "ROUND=2")
 	east.run(t, "rollout", "status", "-n", ns, "deployment/hello", "--timeout=90s")
 	if sets := west.run(t, "get", "replicasets", "-n", ns, "--sort-by=.metadata.creationTimestamp", "-o=jsonpath={.items[*].status.availableReplicas}"); sets != "2" {
@@ -196,15 +202,15 @@ func TestTheOtherClusterTakesOverFromOneThatIsLost(t *testing.T) {
 	}
 	t.Logf("%d requests have failed, all within %.1f s", len(failed), slices.Max(failed)-slices.Min(failed))
 	west.expect(t, "Unreachable", "status")
-	expectPods(west, 6)
+	expectPods(t, ns, map[*mesh]int{west: 6})
 	t.Logf("west runs all replicas after %.0f s", time.Since(lost).Seconds())
 
 	east.run(t, "lab", "heal")
 	east.run(t, "lab", "up")
-	expectPods(west, 2)
+	expectPods(t, ns, map[*mesh]int{west: 2})
 	east.expect(t, "6/6", "get", "deployment", "-n", ns, "hello")
 	east.run(t, "delete", "deployment", "-n", ns, "hello")
-	expectPods(west, 0)
+	expectPods(t, ns, map[*mesh]int{west: 0})
 }
 
 func TestAKubeconfigHasAllClusters(t *testing.T) {

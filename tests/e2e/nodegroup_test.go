@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// labProvider has one machine, the lab's w1. The peer that runs it is in namespaces of its own,
+// labProvider has one machine, the w1 of a lab that is a cloud. The peer that runs it is in namespaces of its own,
 // and reaches the lab through those of the test.
 const labProvider = `#!/bin/sh
 set -e
@@ -21,10 +21,7 @@ esac
 `
 
 func TestANodeGroupGetsAMachineForAPodAndGivesItBack(t *testing.T) {
-	if os.Getenv("NIGHTLY") == "" {
-		t.Skip("it takes minutes: make nightly")
-	}
-	healthy(t)
+	useOwnLab(t, "--cloud", "--peers", "3")
 	for _, row := range []struct{ name, settings, role string }{{"worker", "{}", "worker"}, {"full", "fullPeers: true", "control-plane"}} {
 		t.Run(row.name, func(t *testing.T) {
 			skein(t, "lab", "up", "--workers", "1")
@@ -53,6 +50,7 @@ func TestANodeGroupGetsAMachineForAPodAndGivesItBack(t *testing.T) {
 			kubectl(t, "run", "picky", "--image=skein.dev/examples/hello:v1", "--image-pull-policy=IfNotPresent", `--overrides={"spec":{"nodeSelector":{"sort":"spare"}}}`)
 			kubectlShows(t, "the pod runs on a new machine", "Running spare-", "get", "pod", "picky", "-o", "jsonpath={.status.phase} {.spec.nodeName}")
 			kubectlShows(t, "of the provider's class", row.role, "get", "nodes", "-l", "sort=spare")
+			kubectlShows(t, "which the cloud knows", "lab://w1", "get", "nodes", "-l", "sort=spare", "-o", "jsonpath={..providerID}")
 			kubectlShows(t, "which it keeps", "picky has no controller", "get", "nodegroup", "spare", "-o", "jsonpath={.status.machines[0].message}")
 			kubectl(t, "annotate", "pod", "picky", "cluster-autoscaler.kubernetes.io/safe-to-evict=true")
 			kubectlShows(t, "also if it may be evicted", "would fit on no other node", "get", "nodegroup", "spare", "-o", "jsonpath={.status.machines[0].message}")

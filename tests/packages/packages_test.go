@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"path"
 	"regexp"
 	"runtime"
 	"slices"
@@ -45,7 +46,7 @@ func TestThePagesWorkOnAFreshDebian(t *testing.T) {
 	m.receive("/root/examples/cis", "examples/cis/*")
 	first := readCommands(t, "start.md")
 	blocks := slices.Clone(first[:len(first)-1])
-	for _, page := range []string{"network.md", "recovery.md", "keys.md", "security.md"} {
+	for _, page := range []string{"network.md", "recovery.md", "logs.md", "keys.md", "security.md"} {
 		blocks = append(blocks, readCommands(t, page)...)
 	}
 	for _, block := range append(blocks, first[len(first)-1]) {
@@ -54,6 +55,19 @@ func TestThePagesWorkOnAFreshDebian(t *testing.T) {
 		t.Logf("%s%s\n(%.1f s)", block, out, time.Since(begin).Seconds())
 	}
 	m.run("! [ -e /usr/bin/skein ] && [ ! -e /var/lib/skein/peer.json ]")
+}
+
+// TestThePagesLabsWork runs the pages whose commands are for a checkout, each in one shell.
+func TestThePagesLabsWork(t *testing.T) {
+	if _, err := os.Stat("/var/lib/skein-lab/kubeconfig.yaml"); err == nil {
+		t.Fatal("the pages would take your lab away: `make down` first")
+	}
+	for _, page := range []string{"../README.md", "clouds.md", "clusters.md"} {
+		t.Run(path.Base(page), func(t *testing.T) {
+			t.Cleanup(func() { host(t, "make down; bin/skein lab --lab-dir /var/lib/skein-west down") })
+			t.Log(host(t, "set -x\n%s", strings.Join(readCommands(t, page), "")))
+		})
+	}
 }
 
 func TestAReleaseIsCheckedInstalledAndWatched(t *testing.T) {

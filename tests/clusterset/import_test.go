@@ -1,0 +1,66 @@
+package clusterset
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// exportEcho returns a Service "echo" of the tools with that spec, and its export.
+func exportEcho(spec string) string {
+	return `{apiVersion: v1, kind: Service, metadata: {name: echo}, spec: {selector: {app: tools}, ` + spec + `}}
+---
+{apiVersion: multicluster.x-k8s.io/v1beta1, kind: ServiceExport, metadata: {name: echo}}`
+}
+
+func TestAnImportKeepsItsAddressWhenItGetsAndLosesAFamily(t *testing.T) {
+	if *family != "dual" {
+		t.Skip("needs -ip-family dual")
+	}
+	ns := makeNamespace(t)
+	get := []string{"get", "serviceimport", "echo", "-n", ns, "-o=jsonpath=[{.spec.ips[*]}]"}
+	east.apply(t, ns, exportEcho("ports: [port: 7]"))
+	west.expect(t, ".", get...)
+	before := west.run(t, get...)
+	east.apply(t, ns, exportEcho("ports: [port: 7], ipFamilyPolicy: RequireDualStack"))
+	west.expect(t, strings.Replace(before, "]", " fd", 1), get...)
+	east.apply(t, ns, exportEcho("ports: [port: 7], ipFamilyPolicy: SingleStack"))
+	west.expect(t, before, get...)
+}
+
+func TestPodsOfAHeadlessServiceAreReachedThoughPortsCollide(t *testing.T) {
+	ns := makeNamespace(t)
+	east.apply(t, ns, exportEcho("clusterIP: None, ports: [port: 7]"))
+	west.apply(t, ns, exportEcho("clusterIP: None, ports: [{name: echo, port: 7}]"))
+	west.expect(t, "PortConflict", "get", "serviceexport", "echo", "-n", ns, "-o=yaml")
+	east.expect(t, "ping", shell(ns, "p1", "echo ping | nc -N -w 2 "+west.run(t, "get", "pod", "-n", ns, "w1", "-o=jsonpath={.status.podIP}")+" 7")...)
+}
+
+func TestThreeClustersShareAServiceAndADeployment(t *testing.T) {
+	north := &mesh{name: "north", dir: filepath.Join(filepath.Dir(east.dir), "north"), machines: []string{"p1"}}
+	t.Cleanup(func() { north.run(t, "lab", "down") })
+	north.run(t, "lab", "up", "--peers=1", "--number=2", "--ip-family", *family, "--images", filepath.Join(*build, "images"))
+	for _, m := range []*mesh{east, west} {
+		m.run(t, "lab", "connect", north.dir)
+		token := m.run(t, "link", "token", "north", "--pods", listPodRanges(2))
+		t.Cleanup(func() { m.run(t, "link", "remove", "north") })
+		if _, err := north.feed(token, "link", "add", m.name, "--token-file", "-"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ns := makeNamespace(t)
+	north.run(t, "create", "namespace", ns)
+	north.expect(t, "ServiceExport", "api-resources")
+	for _, m := range []*mesh{east, west, north} {
+		m.run(t, "annotate", "namespace", ns, "mesh.skein.dev/accept-deployments-from=east")
+		m.apply(t, ns, readExample(t, "service.yaml"))
+	}
+	east.apply(t, ns, strings.Replace(readExample(t, "deployment.yaml"), "east=2,west=1", "east=1,west=1,north=1", 1))
+	countAnswering := shell(ns, "w1", fmt.Sprintf("echo [$(for i in $(seq 100); do curl -s -m 1 http://hello.%s.svc.clusterset.local; done | sort -u | wc -l)]", ns))
+	expectPods(t, ns, map[*mesh]int{east: 2, west: 2, north: 2})
+	west.expect(t, "[6]", countAnswering...)
+	north.run(t, "lab", "kill", "p1")
+	expectPods(t, ns, map[*mesh]int{east: 3, west: 3})
+	west.expect(t, "[6]", countAnswering...)
+}
