@@ -19,7 +19,7 @@ test-packages: ## install, reboot, upgrade from the package of a commit and go b
 	@./provision/deps.sh packages
 	FROM=$(FROM) $(GO) test -vet=off -count 1 -timeout 90m -tags packages -v ./tests/packages
 
-docs-test: ONLY ?= TestThePages
-docs-test: ## the commands that the pages mark as a shell's, on a fresh Debian and in labs [ONLY=FreshDebian]
+docs-test: RUN ?= TestThePages
+docs-test: ## the commands that the pages mark as a shell's, on a fresh Debian and in labs [RUN=FreshDebian]
 	@./provision/deps.sh packages
-	$(GO) test -vet=off -count 1 -timeout 60m -tags packages -run $(ONLY) -v ./tests/packages
+	$(GO) test -vet=off -count 1 -timeout 60m -tags packages -run $(RUN) -v ./tests/packages
