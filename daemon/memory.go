@@ -71,10 +71,15 @@ func keepHeapSmall(log *slog.Logger, rest func()) func(context.Context) error {
 		debug.SetGCPercent(percentAtRest)
 		defer debug.SetGCPercent(percentStarted)
 		for last := time.Now(); ; last = time.Now() {
+			var lull <-chan time.Time // Go itself would collect only after two minutes
+			if !p.atRest {
+				lull = time.After(resting)
+			}
 			select {
 			case <-ctx.Done():
 				return nil
 			case <-nextCollection():
+			case <-lull:
 			}
 			percent, ended := p.judgeCollection(time.Since(last))
 			if percent != 0 {

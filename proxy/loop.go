@@ -36,9 +36,12 @@ type syncLoop struct {
 	hostPortsKnown  bool // Config.Ports has been set
 	fullSync        bool // sync all services, and read the kernel's state first
 	retryDelay      time.Duration
-	health          *healthChecks
-	reports         refusalReports
-	ports           listeners
+	// unreaped has the new TCP fronts whose earlier connections are still to be deleted, not before reapAt.
+	unreaped []lb.Service
+	reapAt   time.Time
+	health   *healthChecks
+	reports  refusalReports
+	ports    listeners
 }
 
 func newSyncLoop(p *Proxy) *syncLoop {
@@ -76,7 +79,35 @@ func (l *syncLoop) syncOnce(ctx context.Context) time.Duration {
 		default:
 		}
 	}
-	if err != nil || len(l.refused) > 0 {
+	wait, reap := l.chooseNextSync(err != nil), l.reapNewFronts(ctx)
+	if reap > 0 && (wait == 0 || reap < wait) {
+		return reap
+	}
+	return wait
+}
+
+// reapPause is the least time between two readings of all connections for new TCP fronts. A client
+// repeats its SYN after a second.
+const reapPause = 500 * time.Millisecond
+
+// reapNewFronts deletes the connections that began before their fronts, or returns in how long it will.
+func (l *syncLoop) reapNewFronts(ctx context.Context) time.Duration {
+	if len(l.unreaped) == 0 {
+		return 0
+	}
+	if wait := time.Until(l.reapAt); wait > 0 {
+		return wait
+	}
+	if err := l.cfg.Backend.Reap(ctx, l.unreaped); err != nil { // the fronts work all the same
+		l.log.WarnContext(ctx, "connections that began before their service may hang", "err", err)
+	}
+	l.unreaped, l.reapAt = nil, time.Now().Add(reapPause)
+	return 0
+}
+
+// chooseNextSync returns when to sync again without an event; 0: never.
+func (l *syncLoop) chooseNextSync(failed bool) time.Duration {
+	if failed || len(l.refused) > 0 {
 		wait := l.retryDelay
 		l.retryDelay = min(2*l.retryDelay, maxRetry)
 		return wait
@@ -295,7 +326,7 @@ func (l *syncLoop) applyChange(ctx context.Context, ch lb.Change, changed map[st
 	} else if err != nil {
 		return fmt.Errorf("apply services: %w", err)
 	}
-	var reap, added []lb.Service
+	var reap []lb.Service
 	var left []lb.Front // fronts that still have a former service
 	for _, f := range ch.Remove {
 		delete(l.written, f)
@@ -318,7 +349,7 @@ func (l *syncLoop) applyChange(ctx context.Context, ch lb.Change, changed map[st
 			continue
 		}
 		if _, had := l.written[s.Front]; !had && s.Front.Protocol == lb.TCP && !s.Front.Addr.IsUnspecified() {
-			added = append(added, s)
+			l.unreaped = append(l.unreaped, s)
 		}
 		delete(l.refused, s.Front)
 		l.written[s.Front] = s
@@ -330,11 +361,6 @@ func (l *syncLoop) applyChange(ctx context.Context, ch lb.Change, changed map[st
 		}
 	}
 	l.log.DebugContext(ctx, "services applied", "set", len(ch.Set), "removed", len(ch.Remove), "refused", len(refused))
-	if len(added) > 0 {
-		if err := l.cfg.Backend.Reap(ctx, added); err != nil { // the fronts work all the same
-			l.log.WarnContext(ctx, "connections that began before their service may hang", "err", err)
-		}
-	}
 	reap = slices.DeleteFunc(reap, func(s lb.Service) bool { return s.Front.Protocol != lb.UDP })
 	if len(reap) == 0 {
 		return nil

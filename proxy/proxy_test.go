@@ -164,8 +164,28 @@ func TestTheKernelFollowsTheCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.becomes(t, "ns/b 10.1.0.2")
-	if n := p.kernel.Reaped(); n != 2 {
+	if n, _ := p.kernel.Reaped(); n != 2 {
 		t.Errorf("the flows of %d services were reaped; want those of the two TCP fronts when they were new", n)
+	}
+}
+
+func TestManyNewServicesHaveTheConnectionsReadTwiceASecond(t *testing.T) {
+	p, began := start(t, &lbtest.Kernel{}, true), time.Now()
+	const count = 40
+	for i := range count {
+		if _, err := p.client.CoreV1().Services("ns").Create(t.Context(), service(fmt.Sprint("s", i), fmt.Sprint("10.96.1.", i+1)), metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		for len(p.kernel.Services()) <= i && time.Since(began) < time.Minute {
+			<-time.After(time.Millisecond)
+		}
+	}
+	services, calls := p.kernel.Reaped()
+	for ; services < count && time.Since(began) < time.Minute; services, calls = p.kernel.Reaped() {
+		<-time.After(10 * time.Millisecond)
+	}
+	if most := 1 + int(2*time.Since(began).Seconds()); services != count || calls > most {
+		t.Errorf("%d of %d fronts were reaped in %d readings, want %d at most", services, count, calls, most)
 	}
 }
 

@@ -123,6 +123,8 @@ func (g *optionsGetter) newStorage(config *storagebackend.ConfigForResource, res
 ) (kstorage.Interface, factory.DestroyFunc, error) {
 	c := g.storageConfig(config.GroupResource, resourcePrefix)
 	c.Codec, c.New, c.NewList = config.Codec, newFunc, newList
+	// A real one has some megabytes when it is decoded, and three versions when it is established.
+	c.Uncached = config.GroupResource == schema.GroupResource{Group: "apiextensions.k8s.io", Resource: "customresourcedefinitions"}
 	if g.Join != nil {
 		c.Join = g.Join(config.GroupResource)
 	}

@@ -103,6 +103,9 @@ type decodedEvents struct {
 // decodeEvent returns the decoded form of e from its cache, which it fills. The
 // state before the event is decoded only when a watch asks for it.
 func (s *Storage) decodeEvent(ctx context.Context, c *coder, e *store.Event) (*decodedEvent, error) {
+	if c.uncached {
+		return newDecodedEvent(ctx, c, e)
+	}
 	v, err := e.Shared(func(*store.Event) (any, error) { return &decodedEvents{byCoder: map[*coder]*decodedEvent{}}, nil })
 	if err != nil {
 		return nil, err
@@ -113,18 +116,23 @@ func (s *Storage) decodeEvent(ctx context.Context, c *coder, e *store.Event) (*d
 	if got := all.byCoder[c]; got != nil {
 		return got, nil
 	}
-	ch := &decodedEvent{}
-	if e.KV != nil {
-		obj, err := c.readShared(ctx, e.KV)
-		if err != nil {
-			return nil, err
-		}
-		if ch.now, err = newCachingObject(obj); err != nil {
-			return nil, err
-		}
+	ch, err := newDecodedEvent(ctx, c, e)
+	if err == nil {
+		all.byCoder[c] = ch
 	}
-	all.byCoder[c] = ch
-	return ch, nil
+	return ch, err
+}
+
+func newDecodedEvent(ctx context.Context, c *coder, e *store.Event) (*decodedEvent, error) {
+	if e.KV == nil {
+		return &decodedEvent{}, nil
+	}
+	obj, err := c.readShared(ctx, e.KV)
+	if err != nil {
+		return nil, err
+	}
+	now, err := newCachingObject(obj)
+	return &decodedEvent{now: now}, err
 }
 
 // readPrevious returns the object before the event, with the event's revision:

@@ -23,7 +23,8 @@ type coder struct {
 	newFunc     func() runtime.Object
 	// dynamic types (custom resources) are decoded differently by each
 	// served version and schema, so the result is not cached.
-	dynamic bool
+	dynamic  bool
+	uncached bool // see Config.Uncached
 }
 
 // sealContext binds an encrypted value to its key: copied to another key it
@@ -153,7 +154,7 @@ func (c *coder) readUncached(ctx context.Context, e *store.KeyValue, rev store.R
 // readShared returns the object of e from the cache, which it fills. The object
 // is read-only: all readers share it.
 func (c *coder) readShared(ctx context.Context, e *store.KeyValue) (runtime.Object, error) {
-	if c.dynamic {
+	if c.dynamic || c.uncached {
 		obj := c.newFunc()
 		return obj, c.readInto(ctx, e, obj)
 	}

@@ -50,6 +50,9 @@ type Config struct {
 	// Bare makes watches send a plain copy of each object instead of one that
 	// shares its encoding with other watches.
 	Bare bool
+	// Uncached has each request and watch decode for itself. It is for objects that are large
+	// and seldom read: else each version in the history stays in memory, decoded and encoded.
+	Uncached bool
 	// Live adds computed fields to the objects that requests read; nil: they
 	// are returned as stored.
 	Live *Live
@@ -69,6 +72,7 @@ type Storage struct {
 	join              func(ctx context.Context, t *store.Txn, key string, old, obj runtime.Object) error
 	versioner         versioner
 	sendsPlainObjects bool
+	uncached          bool
 	live              *Live
 	estimatesSize     atomic.Bool
 	compacted         atomic.Int64
@@ -95,6 +99,7 @@ func New(c Config) (*Storage, error) {
 		newFunc:           c.New,
 		join:              c.Join,
 		sendsPlainObjects: c.Bare,
+		uncached:          c.Uncached,
 		live:              c.Live,
 		log:               c.Log,
 	}
@@ -115,7 +120,7 @@ func joinPrefix(root, prefix string) string {
 
 func (s *Storage) setCoder(codec runtime.Codec, t value.Transformer) {
 	_, dynamic := s.newFunc().(runtime.Unstructured)
-	s.coder.Store(&coder{codec: codec, transformer: t, newFunc: s.newFunc, dynamic: dynamic})
+	s.coder.Store(&coder{codec: codec, transformer: t, newFunc: s.newFunc, dynamic: dynamic, uncached: s.uncached})
 }
 
 // Versioner implements storage.Interface.

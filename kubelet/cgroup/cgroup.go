@@ -187,7 +187,11 @@ func (h hierarchy) enableControllers(dir string) {
 	if err != nil {
 		return
 	}
+	enabled, _ := os.ReadFile(filepath.Join(dir, "cgroup.subtree_control")) // each write takes the lock of all cgroups
 	for c := range strings.FieldsSeq(string(b)) {
+		if slices.Contains(strings.Fields(string(enabled)), c) {
+			continue
+		}
 		_ = os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte("+"+c), 0o644) // a missing controller cannot limit
 	}
 }

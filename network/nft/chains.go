@@ -224,21 +224,35 @@ func (f family) forgetClients(c *nftables.Conn, live map[lb.Front]map[string]boo
 	if err != nil {
 		return fmt.Errorf("list clients: %w", err)
 	}
+	var gone []nftables.SetElement
 	for _, e := range es {
 		if len(e.Key) < f.frontKeySize() {
 			continue
 		}
 		fr, ok := f.parseFront(e.Key[:f.frontKeySize()], false)
-		if backends, look := live[fr]; !ok || !look || backends[string(e.Val)] {
-			continue
+		if backends, look := live[fr]; ok && look && !backends[string(e.Val)] {
+			gone = append(gone, nftables.SetElement{Key: e.Key})
 		}
-		// One at a time: an element that has timed out meanwhile is an error.
-		if err := c.SetDeleteElements(f.clientMap(), []nftables.SetElement{{Key: e.Key}}); err != nil {
-			return fmt.Errorf("forget client of %s: %w", fr, err)
-		}
-		if err := c.Flush(); err != nil && !errors.Is(err, unix.ENOENT) {
-			return fmt.Errorf("forget client of %s: %w", fr, err)
+	}
+	for some := range slices.Chunk(gone, 256) { // what one message has room for
+		if err := f.deleteClients(c, some); err != nil {
+			return fmt.Errorf("forget clients: %w", err)
 		}
 	}
 	return nil
+}
+
+// deleteClients deletes elements in one transaction. One that has timed out meanwhile fails that: then
+// each half is tried.
+func (f family) deleteClients(c *nftables.Conn, gone []nftables.SetElement) error {
+	if err := c.SetDeleteElements(f.clientMap(), gone); err != nil {
+		return err
+	}
+	if err := c.Flush(); !errors.Is(err, unix.ENOENT) {
+		return err
+	}
+	if len(gone) == 1 {
+		return nil
+	}
+	return errors.Join(f.deleteClients(c, gone[:len(gone)/2]), f.deleteClients(c, gone[len(gone)/2:]))
 }

@@ -34,9 +34,9 @@ type request func(ctx context.Context, number int64) error
 func loadMain(ctx context.Context, args []string, out io.Writer) error {
 	var o loadOptions
 	fs := flag.NewFlagSet(loadCommand, flag.ContinueOnError)
-	fs.StringVar(&o.kind, "kind", "", "what to do: create, get, fill, list, watch, define, pod, nodes, schedule, kubelets, deploy or dns")
+	fs.StringVar(&o.kind, "kind", "", "what to do: create, get, fill, list, watch, define, pod, sandbox, nodes, schedule, kubelets, deploy or dns")
 	fs.StringVar(&o.kubeconfig, "kubeconfig", "", "file with the API's address (default $KUBECONFIG)")
-	fs.StringVar(&o.server, "server", "", "address and port of the DNS server")
+	fs.StringVar(&o.server, "server", "", "address and port of the DNS server, or the runtime's socket")
 	fs.StringVar(&o.name, "name", "", "name to ask for, or workload to schedule")
 	fs.StringVar(&o.namespace, "namespace", "bench", "where fill, list and watch work")
 	fs.StringVar(&o.accept, "accept", "application/json", "media type of list")
@@ -76,6 +76,8 @@ func (o loadOptions) run(ctx context.Context) (loadResult, error) {
 		return o.createDefinitions(ctx)
 	case "pod":
 		return o.startPods(ctx)
+	case "sandbox":
+		return o.startSandboxes(ctx)
 	case "nodes":
 		return o.createNodes(ctx)
 	case "schedule":
@@ -87,7 +89,7 @@ func (o loadOptions) run(ctx context.Context) (loadResult, error) {
 	case "dns":
 		return o.queryDNS(ctx)
 	}
-	return loadResult{}, fmt.Errorf("load of kind %q: want create, get, fill, list, watch, define, pod, nodes, schedule, kubelets, deploy or dns", o.kind)
+	return loadResult{}, fmt.Errorf("load of kind %q: want create, get, fill, list, watch, define, pod, sandbox, nodes, schedule, kubelets, deploy or dns", o.kind)
 }
 
 // driveEach is driveWorkers for workers that are all alike.

@@ -7,11 +7,13 @@ import (
 	"strconv"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/client-go/kubernetes"
 	typed "k8s.io/client-go/kubernetes/typed/core/v1"
+	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
 // podImage is on every peer of a lab that was given the example images.
@@ -20,40 +22,58 @@ const podImage = "skein.dev/examples/busybox:1"
 // podLimit bounds the wait for one pod.
 const podLimit = 30 * time.Second
 
-// startPods starts pods one at a time, each from create to its container
-// running.
+// startPods starts pods, each from create to its container running, and leaves them.
 func (o loadOptions) startPods(ctx context.Context) (loadResult, error) {
 	c, err := o.newClient()
 	if err != nil {
 		return loadResult{}, err
 	}
-	return o.driveWorkers(ctx, func(int) request {
-		return func(ctx context.Context, n int64) error { return startPod(ctx, c, "bench-"+strconv.FormatInt(n, 10)) }
+	pods := c.CoreV1().Pods(metav1.NamespaceDefault)
+	return o.driveEach(ctx, func(ctx context.Context, _ int64) error {
+		ctx, cancel := context.WithTimeout(ctx, podLimit)
+		defer cancel()
+		pod, err := pods.Create(ctx, &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{GenerateName: "bench-"},
+			Spec: corev1.PodSpec{TerminationGracePeriodSeconds: new(int64), Containers: []corev1.Container{{
+				Name: "shell", Image: podImage, ImagePullPolicy: corev1.PullIfNotPresent, Command: []string{"sleep", "infinity"},
+			}}},
+		}, metav1.CreateOptions{})
+		if err != nil {
+			return fmt.Errorf("create pod: %w", err)
+		}
+		return awaitRunning(ctx, pods, pod.Name)
 	}), nil
 }
 
-// startPod returns when the pod's container runs. The pod is deleted a moment
-// later, while the next one starts, as no pod is measured alone in a mesh.
-func startPod(ctx context.Context, c *kubernetes.Clientset, name string) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, podLimit)
-	defer cancel()
-	pods := c.CoreV1().Pods(metav1.NamespaceDefault)
-	now := int64(0)
-	_, err = pods.Create(ctx, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec: corev1.PodSpec{TerminationGracePeriodSeconds: &now, Containers: []corev1.Container{{
-			Name: "shell", Image: podImage, ImagePullPolicy: corev1.PullIfNotPresent, Command: []string{"sleep", "infinity"},
-		}}},
-	}, metav1.CreateOptions{})
+// startSandboxes has the runtime at the socket o.server alone start such pods: the floor of any kubelet. It
+// removes them when all have been measured.
+func (o loadOptions) startSandboxes(ctx context.Context) (loadResult, error) {
+	conn, err := grpc.NewClient("unix://"+o.server, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
-		return fmt.Errorf("create pod: %w", err)
+		return loadResult{}, fmt.Errorf("connect to the runtime: %w", err)
 	}
-	defer func() {
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), podLimit)
-		defer cancel()
-		err = errors.Join(err, pods.Delete(end, name, metav1.DeleteOptions{}))
-	}()
-	return awaitRunning(ctx, pods, name)
+	runtime, labels := cri.NewRuntimeServiceClient(conn), map[string]string{"bench": "floor"}
+	res := o.driveEach(ctx, func(ctx context.Context, n int64) error {
+		name := "floor-" + strconv.FormatInt(n, 10)
+		pod := &cri.PodSandboxConfig{Metadata: &cri.PodSandboxMetadata{Name: name, Namespace: "bench", Uid: name}, Labels: labels}
+		sandbox, err := runtime.RunPodSandbox(ctx, &cri.RunPodSandboxRequest{Config: pod})
+		if err != nil {
+			return err
+		}
+		made, err := runtime.CreateContainer(ctx, &cri.CreateContainerRequest{PodSandboxId: sandbox.PodSandboxId, SandboxConfig: pod, Config: &cri.ContainerConfig{
+			Metadata: &cri.ContainerMetadata{Name: "shell"}, Image: &cri.ImageSpec{Image: podImage}, Command: []string{"sleep", "infinity"},
+		}})
+		if err == nil {
+			_, err = runtime.StartContainer(ctx, &cri.StartContainerRequest{ContainerId: made.ContainerId})
+		}
+		return err
+	})
+	all, errs := runtime.ListPodSandbox(ctx, &cri.ListPodSandboxRequest{Filter: &cri.PodSandboxFilter{LabelSelector: labels}})
+	for _, s := range all.GetItems() {
+		_, err := runtime.RemovePodSandbox(ctx, &cri.RemovePodSandboxRequest{PodSandboxId: s.Id})
+		errs = errors.Join(errs, err)
+	}
+	return res, errors.Join(errs, conn.Close())
 }
 
 // awaitRunning watches from the pod's beginning, so that nothing is missed.

@@ -39,14 +39,22 @@ func (b *bench) reportSizes() error {
 
 // reportPods reports how long a pod takes to its first running container.
 func (b *bench) reportPods(ctx context.Context, l *lab) error {
-	const rounds = 9
-	res, err := l.runLoad(ctx, "p1", "-kind", "pod", "-count", strconv.Itoa(rounds), "-limit", "2m")
-	if err != nil {
-		return err
+	for _, step := range []struct{ kind, what string }{{"sandbox", "the runtime alone"}, {"pod", "create to running"}} {
+		load := []string{"-kind", step.kind, "-server", filepath.Join(l.dir, "p1.run", "c.sock"), "-limit", "2m"}
+		res, err := l.runLoad(ctx, "p1", append(load, "-count", "15")...)
+		if err = checkComplete(res, err, 15); err != nil {
+			return err
+		}
+		b.report.addFigure("pod", step.what+", image present, median", res.P50/1000, "s", "0.1")
+		b.report.addNote("of %d, slowest %.2f s", res.Count, res.P99/1000)
+		res, err = l.runLoad(ctx, "p1", append(load, "-count", "50", "-workers", "10")...)
+		if err = checkComplete(res, err, 50); err != nil {
+			return err
+		}
+		b.report.addFigure("pod", step.what+", ten at a time", res.ratePerSecond(), "/s", "20")
 	}
-	b.report.addFigure("pod", "create to first container running, image present, median", res.P50/1000, "s", "1")
-	b.report.addNote("of %d, slowest %.2f s%s", res.Count, res.P99/1000, describeErrors(res))
-	return nil
+	_, err := l.runKubectl(ctx, "p1", "delete", "pods", "--all")
+	return err
 }
 
 // reportRequests reports creates and gets against one peer.

@@ -29,6 +29,7 @@ type Kernel struct {
 	lost     []func() // watchers
 	writes   int
 	reaped   int
+	reaps    int
 }
 
 type client struct {
@@ -56,11 +57,11 @@ func (k *Kernel) Writes() int {
 	return k.writes
 }
 
-// Reaped returns how many services have been given to Reap so far.
-func (k *Kernel) Reaped() int {
+// Reaped returns how many services have been given to Reap so far, and in how many calls: each reads all connections.
+func (k *Kernel) Reaped() (services, calls int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.reaped
+	return k.reaped, k.reaps
 }
 
 // Fail makes every further write fail with err, until it is nil.
@@ -131,6 +132,7 @@ func (f *Fake) Reap(_ context.Context, services []lb.Service) error {
 	f.k.mu.Lock()
 	defer f.k.mu.Unlock()
 	f.k.reaped += len(services)
+	f.k.reaps++
 	for _, s := range services {
 		for flow, at := range f.k.flows {
 			if s.Front.Protocol == lb.UDP && !s.Leads(at) {
