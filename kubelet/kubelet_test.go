@@ -259,3 +259,27 @@ func TestLogsAreRemovedOnlyAfterTheyWereKept(t *testing.T) {
 		t.Errorf("the logs were not there to be kept, or are left: %q", left)
 	}
 }
+
+func TestAPodThatStartsAtOnceIsFirstReportedWithItsAddress(t *testing.T) {
+	n := newNode(t)
+	n.readyNode()
+	w, err := n.client.CoreV1().Pods("").Watch(t.Context(), metav1.ListOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Stop()
+	began := time.Now()
+	n.create(pod("a", nil))
+	n.eventually("a", "running", running)
+	if time.Since(began) >= time.Second {
+		t.Skip("the machine is so busy that the steps were reported")
+	}
+	for e := range w.ResultChan() {
+		if status := e.Object.(*corev1.Pod).Status; status.HostIP != "" {
+			if status.PodIP == "" {
+				t.Errorf("the first status is %+v", status)
+			}
+			return
+		}
+	}
+}

@@ -295,6 +295,9 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 		return time.Time{}, true
 	}
 	w.reportBackOff(&plan.Status)
+	if until := w.holdStartingStatus(&plan.Status); now.Before(until) {
+		plan.HoldStatusUntil, plan.WakeAt = until, earlierTime(plan.WakeAt, until)
+	}
 	if !gone && !w.orphan && !now.Before(plan.HoldStatusUntil) {
 		w.setDeviceHealth(pod, &plan.Status)
 		w.reportStatus(pod, &plan)
@@ -304,6 +307,22 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 		next = earlierTime(next, now.Add(time.Second))
 	}
 	return earlierTime(next, w.pendingRetry(now)), false
+}
+
+// startingHold is for how long the steps of a pod's first start are not reported.
+const startingHold = time.Second
+
+// holdStartingStatus returns until when a status need not be written because the pod's start goes on: each
+// write costs every peer more than the step did. A new address is never held: NetworkPolicies wait for it.
+func (w *podWorker) holdStartingStatus(status *corev1.PodStatus) time.Time {
+	told := ""
+	if w.lastStatus != nil {
+		told = w.lastStatus.PodIP
+	}
+	if w.firstSeen.IsZero() || w.cancelActions == nil || !w.startingPod || status.PodIP != told || mirrorpod.IsStatic(w.currentPod()) {
+		return time.Time{}
+	}
+	return w.firstSeen.Add(startingHold)
 }
 
 // pendingRetry returns the time of a retry that is not yet due, else the zero time.

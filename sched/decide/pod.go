@@ -56,8 +56,9 @@ type PodInfo struct {
 	claims          []string        // names of the pod's claims
 	domain          *topologyDomain // the one that is tried for the pod's gang
 	ports           []hostPort
-	requiredNodes   nodeaffinity.RequiredNodeAffinity
-	hasNodeAffinity bool // has a node selector or required node affinity
+	nodeSelector    []internedLabel
+	requiredNodes   nodeaffinity.RequiredNodeAffinity // without the node selector
+	hasNodeAffinity bool                              // has a node selector or required node affinity
 	preferredNodes  *nodeaffinity.PreferredSchedulingTerms
 	affinity        []affinityTerm
 	antiAffinity    []affinityTerm
@@ -77,7 +78,8 @@ const (
 func NewPodInfo(p *corev1.Pod) *PodInfo {
 	out := &PodInfo{
 		Object: p, Requests: resourcesFromList(RequestsOf(p)), Group: groupOf(p), claims: attachment.ClaimNames(p), ports: hostPortsOf(p),
-		requiredNodes: nodeaffinity.GetRequiredNodeAffinity(p), PodGroup: PodGroupOf(p), StartBy: StartBy(p), labelHashes: hashLabels(p.Labels),
+		nodeSelector: internLabels(p.Spec.NodeSelector), requiredNodes: nodeaffinity.NewRequiredNodeAffinity(nil, p.Spec.Affinity),
+		PodGroup: PodGroupOf(p), StartBy: StartBy(p), labelHashes: hashLabels(p.Labels),
 	}
 	out.labelHashes = append(out.labelHashes, hashLabel("", out.Group))
 	out.hasNodeAffinity = len(p.Spec.NodeSelector) > 0

@@ -2,6 +2,7 @@ package decide
 
 import (
 	"slices"
+	"unique"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -48,11 +49,32 @@ func nodeAffinityFilter(_ *Snapshot, p *PodInfo) filter {
 		if added != nil && !added.Match(n.Object) {
 			return enforced
 		}
-		if ok, err := p.requiredNodes.Match(n.Object); err != nil || !ok {
+		if !p.selectsNode(n) {
 			return why
 		}
 		return nil
 	}
+}
+
+// internedLabel is a label's key and value. Two are compared as pointers are, without a visit to their memory.
+type internedLabel = unique.Handle[[2]string]
+
+func internLabels(all map[string]string) (interned []internedLabel) {
+	for key, value := range all {
+		interned = append(interned, unique.Make([2]string{key, value}))
+	}
+	return interned
+}
+
+// selectsNode reports whether the node matches the pod's node selector and required node affinity.
+func (p *PodInfo) selectsNode(n *Node) bool {
+	for _, label := range p.nodeSelector {
+		if !slices.Contains(n.labels, label) {
+			return false
+		}
+	}
+	ok, err := p.requiredNodes.Match(n.Object)
+	return ok && err == nil
 }
 
 // hostPortFilter refuses nodes where another pod has one of the host ports.

@@ -133,7 +133,7 @@ func (c *spreadConstraint) countMatchingPods(n *Node, p *PodInfo) int {
 // count.
 func (c *spreadConstraint) countsNode(n *Node, p *PodInfo) bool {
 	if c.NodeAffinityPolicy == nil || *c.NodeAffinityPolicy == corev1.NodeInclusionPolicyHonor {
-		if ok, err := p.requiredNodes.Match(n.Object); err != nil || !ok {
+		if !p.selectsNode(n) {
 			return false
 		}
 	}

@@ -18,6 +18,7 @@ type Node struct {
 	Zone   string
 
 	hostname       string
+	labels         []internedLabel
 	allocatable    Resources
 	used           Resources // its Pods is their number
 	usedForScoring Resources // with the minimum that each pod counts with
@@ -135,7 +136,7 @@ func (c *Cluster) SetNode(obj *corev1.Node) {
 	if n.Object == nil || n.Zone != obj.Labels[corev1.LabelTopologyZone] {
 		c.rebuildAll = true
 	}
-	n.images = images
+	n.images, n.labels = images, internLabels(obj.Labels)
 	// Nodes share the bytes of their zone, which are then in the processor's cache.
 	n.Object, n.Zone, n.hostname = obj, unique.Make(obj.Labels[corev1.LabelTopologyZone]).Value(), obj.Labels[corev1.LabelHostname]
 	n.allocatable = resourcesFromList(obj.Status.Allocatable)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -22,7 +24,7 @@ const quietTime = 20 * time.Second
 
 // ownPrograms returns the cgroups of a peer's programs with their goals.
 func ownPrograms() []programGoals {
-	return []programGoals{{"daemon", "150", "60", "1"}, {"guard", "", "", ""}, {"engine", "", "", ""}}
+	return []programGoals{{"daemon", "150", "60", "0.5"}, {"guard", "", "", ""}, {"engine", "", "", ""}}
 }
 
 type programGoals struct{ name, rss, anon, cpu string }
@@ -33,8 +35,30 @@ type snapshot struct {
 	used  map[string]usage
 }
 
+// idlePods run on each idle mesh.
+const idlePods = 100
+
+// reportIdleMeshes lets two meshes of three rest side by side: one as it comes, and one with all off that can be.
+func (b *bench) reportIdleMeshes(ctx context.Context) error {
+	return b.withLab(ctx, 3, func(ctx context.Context, on *lab) error {
+		return b.withLab(ctx, 3, func(ctx context.Context, off *lab) error {
+			for _, l := range []*lab{on, off} {
+				res, err := l.runLoad(ctx, "p1", "-kind", "pod", "-count", strconv.Itoa(idlePods), "-workers", "4", "-limit", fillWithin)
+				if err = checkComplete(res, err, idlePods); err != nil {
+					return fmt.Errorf("start pods: %w", err)
+				}
+			}
+			beside, failed := &bench{options: b.options, report: newReport()}, make(chan error)
+			go func() { failed <- beside.idlePeers(ctx, on, "all on") }()
+			err := errors.Join(b.idlePeers(ctx, off, "all off"), <-failed)
+			b.report.Figures = append(b.report.Figures, beside.report.Figures...)
+			return err
+		}, "--set", "monitoring=false,logging=false,dashboard=false")
+	})
+}
+
 // idlePeers reports the memory, CPU time and writes of peers without work.
-func (b *bench) idlePeers(ctx context.Context, l *lab) error {
+func (b *bench) idlePeers(ctx context.Context, l *lab, mesh string) error {
 	still, err := b.standStill(ctx, l)
 	if err != nil {
 		return err
@@ -63,8 +87,13 @@ func (b *bench) idlePeers(ctx context.Context, l *lab) error {
 		return err
 	}
 	took := time.Since(begin)
-	for _, p := range l.peers {
-		b.reportIdle(p, before[p], after[p], took)
+	m, err := l.meshStatus(ctx, "p1")
+	if err != nil {
+		return err
+	}
+	follower := l.peers[(slices.Index(l.peers, m.Leaders.Store)+1)%len(l.peers)]
+	for i, p := range []string{m.Leaders.Store, follower} {
+		b.reportIdle([]string{"the leader, ", "a follower, "}[i]+mesh, before[p], after[p], took)
 		if !still {
 			b.report.addNote("no compaction entry and %v of silence within %v", quietTime, maxCompactionWait)
 		}

@@ -27,7 +27,7 @@ type lab struct {
 
 // withLab makes a lab of so many peers, runs f and takes the lab down,
 // whatever happened and also when ctx has ended.
-func (b *bench) withLab(ctx context.Context, peers int, f func(context.Context, *lab) error) (err error) {
+func (b *bench) withLab(ctx context.Context, peers int, f func(context.Context, *lab) error, flags ...string) (err error) {
 	dir, err := os.MkdirTemp("", "skein-bench-")
 	if err != nil {
 		return fmt.Errorf("make directory: %w", err)
@@ -44,7 +44,7 @@ func (b *bench) withLab(ctx context.Context, peers int, f func(context.Context, 
 	up, cancel := context.WithTimeout(ctx, 4*time.Minute)
 	defer cancel()
 	begin := time.Now()
-	if _, err := l.runSkein(up, "lab", "up", "--lab-dir", l.dir, "--peers", strconv.Itoa(peers)); err != nil {
+	if _, err := l.runSkein(up, append([]string{"lab", "up", "--lab-dir", l.dir, "--peers", strconv.Itoa(peers)}, flags...)...); err != nil {
 		return err
 	}
 	l.upTook = time.Since(begin)

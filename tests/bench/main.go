@@ -22,15 +22,15 @@ import (
 
 // options are the flags.
 type options struct {
-	skein, images, output string
-	only                  []string
-	idle, each, within    time.Duration
-	losses, services      int
+	skein, images, output, crds string
+	only                        []string
+	idle, each, within          time.Duration
+	losses, services            int
 }
 
 // sectionNames returns the values of -only, in the order in which they run.
 func sectionNames() []string {
-	return []string{"size", "up", "ready", "pod", "create", "get", "list", "watch", "memory", "idle", "dns", "many", "losses", "large"}
+	return []string{"size", "up", "ready", "pod", "create", "get", "list", "watch", "memory", "kinds", "idle", "dns", "many", "losses", "large"}
 }
 
 func main() {
@@ -75,6 +75,7 @@ func parseOptions(args []string) (options, error) {
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
 	fs.StringVar(&o.skein, "skein", "bin/skein", "the program to measure")
 	fs.StringVar(&o.images, "images", "build/images", "directory of the example images")
+	fs.StringVar(&o.crds, "crds", "", "directory of the definitions that the section kinds installs; default: those of the Gateway API")
 	fs.StringVar(&o.output, "o", "table", "table or json")
 	only := fs.String("only", strings.TrimSuffix(strings.Join(sectionNames(), ","), ",large"), "sections to run, by commas; large, which takes 20 GiB, only if it is named")
 	fs.IntVar(&o.services, "services", 10000, "of the large mesh, each with 15 pods")
@@ -123,7 +124,13 @@ func (b *bench) runSections(ctx context.Context) error {
 	if b.wantsAny("list", "watch", "memory") && ctx.Err() == nil { // full of objects: a lab of their own
 		errs = append(errs, b.withLab(ctx, 1, b.onFull))
 	}
-	if b.wantsAny("idle", "dns", "create", "get") && ctx.Err() == nil {
+	if b.wantsAny("kinds") && ctx.Err() == nil {
+		errs = append(errs, b.withLab(ctx, 3, b.reportKinds))
+	}
+	if b.wantsAny("idle") && ctx.Err() == nil {
+		errs = append(errs, b.reportIdleMeshes(ctx))
+	}
+	if b.wantsAny("dns", "create", "get") && ctx.Err() == nil {
 		errs = append(errs, b.withLab(ctx, 3, b.onThree))
 	}
 	if b.wantsAny("many") && ctx.Err() == nil {
@@ -170,9 +177,6 @@ func (b *bench) onFull(ctx context.Context, l *lab) error {
 
 func (b *bench) onThree(ctx context.Context, l *lab) error {
 	var errs []error
-	if b.wantsAny("idle") { // first: loads would leave their memory behind
-		errs = append(errs, b.idlePeers(ctx, l))
-	}
 	if b.wantsAny("dns") {
 		errs = append(errs, b.reportDNS(ctx, l))
 	}
