@@ -221,6 +221,9 @@ func (t *target) put(tb testing.TB, p *place) string {
 // remove takes an object away for good.
 func (t *target) remove(tb testing.TB, p *place, name string) {
 	tb.Helper()
+	if strings.HasSuffix(p.gvk.Kind, "WebhookConfiguration") {
+		defer t.awaitWebhooksGone(tb, p)
+	}
 	at := p.at(name, "")
 	got := t.json(tb, http.MethodDelete, at+"?gracePeriodSeconds=0", nil)
 	var left metav1.PartialObjectMetadata
@@ -234,4 +237,20 @@ func (t *target) remove(tb testing.TB, p *place, name string) {
 		method: http.MethodPatch, path: at, contentType: "application/merge-patch+json", accept: asJSON, body: []byte(`{"metadata":{"finalizers":null}}`),
 	})
 	t.json(tb, http.MethodDelete, at+"?gracePeriodSeconds=0", nil)
+}
+
+// awaitWebhooksGone returns when admission calls no deleted webhook of a place any more, which would refuse the
+// next input. Admission learns of them later, and in order: so it waits for one more to come and go.
+func (t *target) awaitWebhooksGone(tb testing.TB, p *place) {
+	tb.Helper()
+	const last = `{"metadata":{"name":"last"},"webhooks":[{"name":"last.example.com","clientConfig":{"service":{"name":"s","namespace":"ns"}},
+		"rules":[{"operations":["CREATE"],"apiGroups":[""],"apiVersions":["v1"],"resources":["configmaps"]}],"sideEffects":"None","admissionReviewVersions":["v1"]}]}`
+	isCalled := func() bool {
+		got := t.json(tb, http.MethodPost, "/api/v1/namespaces/default/configmaps?dryRun=All", []byte(`{"metadata":{"name":"last"}}`))
+		return strings.Contains(string(got.body), "last.example.com")
+	}
+	t.json(tb, http.MethodPost, p.path, []byte(last))
+	servertest.Eventually(tb, "the last webhook is called", isCalled)
+	t.json(tb, http.MethodDelete, p.at("last", ""), nil)
+	servertest.Eventually(tb, "the last webhook is gone", func() bool { return !isCalled() })
 }
