@@ -148,7 +148,7 @@ func (m *Machine) handleProbed(r Probed, now time.Time, p *Plan) {
 		e.Addresses, e.Port = claim.Addresses, claim.Port
 		p.Changed = true
 	}
-	e.crashing = r.Crashing > 0
+	e.crashing = r.Crashing > 0 && e.state != member.Left // only gossip brings that back, and tells it once
 	if r.Daemon || r.Guard {
 		e.failedProbes = 0
 	}

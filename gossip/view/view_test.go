@@ -193,6 +193,8 @@ func TestAPeerThatLeftAndIsBackIsFoundWithoutGossip(t *testing.T) {
 		t.Errorf("rejoins %v, want n2", s.plan.Rejoin)
 	}
 	s.is("n2", member.Left) // the daemon that left answers too, for a moment
+	s.wait(time.Minute)
+	s.step(view.Probed{Name: "n2", Guard: true, Crashing: time.Second})
 	s.step(view.Joined{Member: peer("n2", "b2")}).is("n2", member.Alive)
 }
 
