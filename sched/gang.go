@@ -144,7 +144,7 @@ func (s *session) scheduleGang(ctx context.Context, a *gangAttempt) {
 			}
 			if awaitsVictims = a.AwaitsVictims(a.snapshot); !awaitsVictims {
 				s.scheduler.metrics.preemption.Inc()
-				preemption = decide.PreemptForGang(a.snapshot, a.Gang, a.seed, s.scheduler.disruptionBudgets())
+				preemption = decide.PreemptForGang(a.snapshot, a.Gang, a.seed, s.scheduler.listBudgets)
 			}
 			return nil
 		})

@@ -11,9 +11,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
+	"skein.dev/skein/api/component"
 	"skein.dev/skein/sched/decide"
 )
 
@@ -24,14 +24,7 @@ func (s *session) preemptFor(ctx context.Context, pod *decide.PodInfo, snap *dec
 	if d.Blocked != "" || d.Nodes == 0 || pod.Profile != nil && pod.Profile.NoPreemption {
 		return d
 	}
-	s.mu.Lock()
-	mayFindVictims := s.cluster.HasPodBelow(pod.Priority)
-	s.mu.Unlock()
-	var budgets []decide.Budget
-	if mayFindVictims {
-		budgets = s.scheduler.disruptionBudgets()
-	}
-	found := decide.Preempt(snap, pod, d, budgets)
+	found := decide.Preempt(snap, pod, d, s.scheduler.listBudgets)
 	s.scheduler.metrics.preemption.Inc()
 	if found.Node == "" {
 		d.Preemption = found.Message
@@ -61,25 +54,15 @@ func (s *session) clearLesserNominations(ctx context.Context, pod *decide.PodInf
 	}
 }
 
-// disruptionBudgets returns the PodDisruptionBudgets with what they allow now.
-func (s *Scheduler) disruptionBudgets() []decide.Budget {
-	all, err := s.budgetLister.List(labels.Everything())
-	if err != nil { // an informer's lister does not fail
-		return nil
-	}
-	out := make([]decide.Budget, 0, len(all))
-	for _, b := range all {
-		sel, err := metav1.LabelSelectorAsSelector(b.Spec.Selector)
-		if err != nil {
-			continue
+// listBudgets implements decide.Budgets. As upstream's scheduler, it leaves out pods without labels and budgets for all pods.
+func (s *Scheduler) listBudgets(p *corev1.Pod) (all []decide.Budget) {
+	for _, b := range component.ListBudgets(s.budgetInformer.GetIndexer(), p) {
+		_, isCounted := b.Status.DisruptedPods[p.Name]
+		if !isCounted && len(p.Labels) > 0 && len(b.Spec.Selector.MatchLabels)+len(b.Spec.Selector.MatchExpressions) > 0 {
+			all = append(all, decide.Budget{Key: types.NamespacedName{Namespace: b.Namespace, Name: b.Name}, DisruptionsAllowed: b.Status.DisruptionsAllowed})
 		}
-		granted := map[string]bool{}
-		for name := range b.Status.DisruptedPods {
-			granted[name] = true
-		}
-		out = append(out, decide.Budget{Namespace: b.Namespace, Selector: sel, DisruptionsAllowed: b.Status.DisruptionsAllowed, DisruptedPods: granted})
 	}
-	return out
+	return all
 }
 
 // setNomination records the node on which resources are kept for the pod, here

@@ -16,7 +16,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
-	policylisters "k8s.io/client-go/listers/policy/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
 	"k8s.io/client-go/tools/cache"
 
@@ -55,7 +54,6 @@ type Scheduler struct {
 	namespaces      cache.SharedIndexInformer
 	podGroups       cache.SharedIndexInformer
 	budgetInformer  cache.SharedIndexInformer
-	budgetLister    policylisters.PodDisruptionBudgetLister
 	serviceInformer cache.SharedIndexInformer
 
 	volumes     *volumeSource // nil without Config.Volumes
@@ -98,7 +96,7 @@ func New(cfg Config) (*Scheduler, error) {
 		cfg: cfg, seed: maphash.MakeSeed(), metrics: newSchedulerMetrics(),
 		podGroups: kit.Informers.Scheduling().V1beta1().PodGroups().Informer(),
 		pods:      core.Pods().Informer(), nodes: core.Nodes().Informer(), namespaces: core.Namespaces().Informer(),
-		budgetInformer: budgets.Informer(), budgetLister: budgets.Lister(),
+		budgetInformer:  budgets.Informer(),
 		serviceInformer: core.Services().Informer(),
 		devices:         newDeviceSource(kit.Informers),
 	}
@@ -115,7 +113,7 @@ func New(cfg Config) (*Scheduler, error) {
 			drivers: drivers.Lister(), capacities: capacities.Lister(), csiNodes: csiNodes.Lister(),
 		}
 	}
-	return s, component.IndexSelectors(s.serviceInformer)
+	return s, errors.Join(component.IndexSelectors(s.serviceInformer), component.IndexSelectors(s.budgetInformer))
 }
 
 // allInformers returns every informer that decisions depend on.

@@ -7,40 +7,55 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/tools/cache"
 )
 
-// The indexes of [IndexSelectors]: Services by the keys of their selector, and by namespace and all of it.
+// The indexes of [IndexSelectors]: objects by the keys of the labels that they select, and by namespace and these labels.
 const selectorKeysIndex, selectorIndex = "skein.dev/selector-keys", "skein.dev/selector"
 
-// IndexSelectors prepares the informer of Services for [ListSelecting]. It is called as [IndexSlices] is.
-func IndexSelectors(services cache.SharedIndexInformer) error {
-	if services.GetIndexer().GetIndexers()[selectorIndex] != nil {
+// IndexSelectors prepares the informer of Services for [ListSelecting], or that of PodDisruptionBudgets
+// for [ListBudgets]. It is called as [IndexSlices] is.
+func IndexSelectors(informer cache.SharedIndexInformer) error {
+	if informer.GetIndexer().GetIndexers()[selectorIndex] != nil {
 		return nil
 	}
-	indexBy := func(name func(s *corev1.Service, keys string) string) cache.IndexFunc {
+	indexBy := func(name func(namespace, keys string, labels map[string]string) string) cache.IndexFunc {
 		return func(obj any) ([]string, error) {
-			s, ok := obj.(*corev1.Service)
-			if !ok || len(s.Spec.Selector) == 0 {
+			namespace, demanded, selects := readSelector(obj)
+			if !selects {
 				return nil, nil
 			}
-			return []string{name(s, strings.Join(slices.Sorted(maps.Keys(s.Spec.Selector)), ","))}, nil
+			return []string{name(namespace, strings.Join(slices.Sorted(maps.Keys(demanded)), " "), demanded)}, nil
 		}
 	}
-	err := services.AddIndexers(cache.Indexers{
-		selectorKeysIndex: indexBy(func(_ *corev1.Service, keys string) string { return keys }),
-		selectorIndex:     indexBy(func(s *corev1.Service, keys string) string { return nameSelector(s.Namespace, keys, s.Spec.Selector) }),
+	err := informer.AddIndexers(cache.Indexers{
+		selectorKeysIndex: indexBy(func(_, keys string, _ map[string]string) string { return keys }),
+		selectorIndex:     indexBy(nameSelector),
 	})
 	if err != nil {
-		return fmt.Errorf("index selectors of services: %w", err)
+		return fmt.Errorf("index selectors: %w", err)
 	}
 	return nil
+}
+
+// readSelector returns labels that all pods have which obj selects.
+func readSelector(obj any) (namespace string, demanded map[string]string, selects bool) {
+	if b, ok := obj.(*policyv1.PodDisruptionBudget); ok && b.Spec.Selector != nil {
+		return b.Namespace, b.Spec.Selector.MatchLabels, true
+	}
+	if s, ok := obj.(*corev1.Service); ok {
+		return s.Namespace, s.Spec.Selector, len(s.Spec.Selector) > 0
+	}
+	return "", nil, false
 }
 
 // nameSelector returns the selector in a namespace that has these keys and matches the labels; "" if none does.
 func nameSelector(namespace, keys string, labels map[string]string) string {
 	parts := []string{namespace}
-	for key := range strings.SplitSeq(keys, ",") {
+	for key := range strings.FieldsSeq(keys) {
 		value, ok := labels[key]
 		if !ok {
 			return ""
@@ -52,12 +67,24 @@ func nameSelector(namespace, keys string, labels map[string]string) string {
 
 // ListSelecting returns the Services that select a pod. Its cost goes by the different sets of keys that selectors
 // have, which are few however many Services there are.
-func ListSelecting(services cache.Indexer, pod *corev1.Pod) (all []*corev1.Service) {
-	for _, keys := range services.ListIndexFuncValues(selectorKeysIndex) {
+func ListSelecting(services cache.Indexer, pod *corev1.Pod) []*corev1.Service {
+	return listByLabels[*corev1.Service](services, pod)
+}
+
+// ListBudgets returns the PodDisruptionBudgets that select a pod, at the cost of [ListSelecting].
+func ListBudgets(budgets cache.Indexer, pod *corev1.Pod) []*policyv1.PodDisruptionBudget {
+	return slices.DeleteFunc(listByLabels[*policyv1.PodDisruptionBudget](budgets, pod), func(b *policyv1.PodDisruptionBudget) bool {
+		rest, err := metav1.LabelSelectorAsSelector(&metav1.LabelSelector{MatchExpressions: b.Spec.Selector.MatchExpressions})
+		return err != nil || !rest.Matches(labels.Set(pod.Labels))
+	})
+}
+
+func listByLabels[T any](index cache.Indexer, pod *corev1.Pod) (all []T) {
+	for _, keys := range index.ListIndexFuncValues(selectorKeysIndex) {
 		if name := nameSelector(pod.Namespace, keys, pod.Labels); name != "" {
-			found, _ := services.ByIndex(selectorIndex, name) // it is there if the other is
+			found, _ := index.ByIndex(selectorIndex, name) // it is there if the other is
 			for _, obj := range found {
-				all = append(all, obj.(*corev1.Service)) // no other is in the index
+				all = append(all, obj.(T)) // no other is in the index
 			}
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	appslisters "k8s.io/client-go/listers/apps/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	policylisters "k8s.io/client-go/listers/policy/v1"
+	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
@@ -31,6 +32,7 @@ import (
 type Controller struct {
 	kit                    component.Kit
 	budgets                policylisters.PodDisruptionBudgetLister
+	budgetIndex            cache.Indexer
 	pods                   *pods.Index
 	replicaSets            appslisters.ReplicaSetLister
 	deployments            appslisters.DeploymentLister
@@ -42,11 +44,11 @@ type Controller struct {
 func New(kit component.Kit, serves func(schema.GroupResource) bool) (run.Controller, error) {
 	apps, core, policy := kit.Informers.Apps().V1(), kit.Informers.Core().V1(), kit.Informers.Policy().V1()
 	index, err := pods.NewIndex(core.Pods().Informer())
-	if err != nil {
+	if err = errors.Join(err, component.IndexSelectors(policy.PodDisruptionBudgets().Informer())); err != nil {
 		return run.Controller{}, err
 	}
 	c := &Controller{
-		kit: kit, budgets: policy.PodDisruptionBudgets().Lister(), pods: index,
+		kit: kit, budgets: policy.PodDisruptionBudgets().Lister(), budgetIndex: policy.PodDisruptionBudgets().Informer().GetIndexer(), pods: index,
 		replicaSets: apps.ReplicaSets().Lister(), deployments: apps.Deployments().Lister(), statefulSets: apps.StatefulSets().Lister(),
 	}
 	reads := []run.Source{
@@ -78,17 +80,7 @@ func (c *Controller) keysOfPod(obj any) []run.Key {
 	if !ok {
 		return nil
 	}
-	all, err := c.budgets.PodDisruptionBudgets(p.Namespace).List(labels.Everything())
-	if err != nil { // a lister over a store never fails
-		return nil
-	}
-	var keys []run.Key
-	for _, b := range all {
-		if sel, err := metav1.LabelSelectorAsSelector(b.Spec.Selector); err == nil && sel.Matches(labels.Set(p.Labels)) {
-			keys = append(keys, run.Key{Namespace: b.Namespace, Name: b.Name})
-		}
-	}
-	return keys
+	return run.KeysOf(component.ListBudgets(c.budgetIndex, p))
 }
 
 func (c *Controller) keysOfOwner(obj any) []run.Key {
@@ -97,7 +89,7 @@ func (c *Controller) keysOfOwner(obj any) []run.Key {
 		return nil
 	}
 	all, err := c.budgets.PodDisruptionBudgets(m.GetNamespace()).List(labels.Everything())
-	if err != nil { // as above
+	if err != nil { // a lister over a store never fails
 		return nil
 	}
 	return run.KeysOf(all)

@@ -19,6 +19,7 @@ import (
 	corelisters "k8s.io/client-go/listers/core/v1"
 
 	"k8s.io/client-go/tools/cache"
+
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/pods"
 	"skein.dev/skein/controllers/run"
@@ -64,9 +65,22 @@ func New(kit component.Kit, maxEndpoints int) (run.Controller, error) {
 		Writes:    []string{"endpointslices.discovery.k8s.io"},
 		Workers:   4,
 		Paced:     true,
+		IsUrgent:  c.isSmall,
 		Reconcile: c.reconcile,
 		Reset:     c.expectations.Reset,
 	}, nil
+}
+
+// isSmall reports whether a Service has so few endpoints that its reconcile mostly waits for the disk. To rest after
+// that would only keep a pod in it that has stopped listening.
+func (c *Controller) isSmall(key run.Key) bool {
+	const many = 250
+	all, _ := component.Slices(c.slices, key.String()) // New has made the index
+	endpoints := 0
+	for _, s := range all {
+		endpoints += len(s.Endpoints)
+	}
+	return endpoints < many
 }
 
 func keysOfSlice(obj any) []run.Key {

@@ -9,15 +9,16 @@ package podgc
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
+	coreinformers "k8s.io/client-go/informers/core/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
 
 	"skein.dev/skein/api/component"
@@ -31,30 +32,33 @@ const (
 	quarantine = 40 * time.Second
 	// DefaultThreshold is upstream's default for the number of terminated pods that are kept.
 	DefaultThreshold = 12500
-	allPods          = "pods"
+	// terminated names the index of these pods, their value in it, and their key. No node has such a name.
+	terminated = "terminated pods"
 )
 
-// Controller handles all pods in one reconcile.
+// Controller has a key for each missing node, for each pod that was deleted before it was bound, and one for all terminated pods.
 type Controller struct {
 	kit       component.Kit
-	pods      corelisters.PodLister
+	pods      coreinformers.PodInformer
+	index     *pods.Index
 	nodes     corelisters.NodeLister
 	threshold int
 
-	mu           sync.Mutex // guards the field below
-	missingNodes map[string]time.Time
+	// There cannot be too many terminated pods until their events are more than safeUntil.
+	events, safeUntil atomic.Int64
+	missingSince      map[string]time.Time // by node; only the one worker uses it
 }
 
 // New takes its informers from kit. It keeps threshold terminated pods; all if that is not positive.
 func New(kit component.Kit, threshold int) (run.Controller, error) {
 	core := kit.Informers.Core().V1()
-	c := &Controller{kit: kit, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(), threshold: threshold}
+	index, err := pods.NewIndex(core.Pods().Informer())
+	c := &Controller{kit: kit, pods: core.Pods(), index: index, nodes: core.Nodes().Lister(), threshold: threshold}
 	c.resetState()
-	all := run.SingleKey(allPods)
 	return run.Controller{
 		Name: "pod-garbage-collector-controller",
 		Reads: []run.Source{
-			{Informer: core.Nodes().Informer(), Keys: all, Changed: func(any, any) bool { return false }},
+			{Informer: core.Nodes().Informer(), Changed: func(any, any) bool { return false }},
 			{Informer: core.Pods().Informer(), Keys: c.keysOfPod},
 		},
 		Writes:    []string{"pods", "pods/status"},
@@ -63,103 +67,101 @@ func New(kit component.Kit, threshold int) (run.Controller, error) {
 		Paced:     true,
 		Reconcile: c.reconcile,
 		Reset:     c.resetState,
-	}, nil
+	}, errors.Join(err, run.IndexBy(core.Pods().Informer(), terminated, indexTerminated))
+}
+
+func indexTerminated(obj any) []string {
+	if p, ok := obj.(*corev1.Pod); ok && pods.Finished(p) && p.DeletionTimestamp == nil {
+		return []string{terminated}
+	}
+	return nil
 }
 
 func (c *Controller) resetState() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.missingNodes = map[string]time.Time{}
+	c.missingSince = map[string]time.Time{}
+	c.safeUntil.Store(0)
 }
 
-// keysOfPod returns the controller's only key for pods that may have to be
-// deleted.
-func (c *Controller) keysOfPod(obj any) []run.Key {
+// keysOfPod returns the keys under which a pod may have to be deleted.
+func (c *Controller) keysOfPod(obj any) (keys []run.Key) {
 	p, ok := obj.(*corev1.Pod)
 	if !ok {
 		return nil
 	}
-	if p.Spec.NodeName == "" {
-		if p.DeletionTimestamp == nil {
-			return nil
-		}
-	} else if _, err := c.nodes.Get(p.Spec.NodeName); err == nil && !pods.Finished(p) {
-		return nil
+	if isDeletedUnbound(p) {
+		keys = append(keys, run.Key{Namespace: p.Namespace, Name: p.Name})
 	}
-	return []run.Key{{Name: allPods}}
+	if p.Spec.NodeName != "" && c.isMissing(p.Spec.NodeName) {
+		keys = append(keys, run.Key{Name: p.Spec.NodeName})
+	}
+	if c.threshold > 0 && indexTerminated(p) != nil && c.events.Add(1) > c.safeUntil.Load() {
+		keys = append(keys, run.Key{Name: terminated})
+	}
+	return keys
 }
 
-func (c *Controller) reconcile(ctx context.Context, _ run.Key) (time.Duration, error) {
-	if c.kit.ReplicaVerified != nil && !c.kit.ReplicaVerified() {
+func isDeletedUnbound(p *corev1.Pod) bool { return p.DeletionTimestamp != nil && p.Spec.NodeName == "" }
+
+func (c *Controller) isMissing(node string) bool {
+	_, err := c.nodes.Get(node)
+	return err != nil
+}
+
+func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration, error) {
+	switch {
+	case c.kit.ReplicaVerified != nil && !c.kit.ReplicaVerified():
 		return time.Second, nil
+	case key.Name == terminated:
+		return 0, c.removeTerminated(ctx)
+	case key.Namespace == "":
+		return c.removeOrphans(ctx, key.Name)
 	}
-	all, err := c.pods.List(labels.Everything())
-	if err != nil {
-		return 0, fmt.Errorf("list pods: %w", err)
+	if p, err := c.pods.Lister().Pods(key.Namespace).Get(key.Name); err == nil && isDeletedUnbound(p) {
+		return 0, c.removePod(ctx, p, "", "")
 	}
-	after, err := c.removeOrphans(ctx, all)
-	if err != nil {
-		return 0, err
+	return 0, nil
+}
+
+func (c *Controller) removeTerminated(ctx context.Context) error {
+	events := c.events.Load() // before the pods: what it counts is among them
+	var all []*corev1.Pod
+	for _, obj := range run.ByIndex(c.pods.Informer(), terminated, terminated) {
+		all = append(all, obj.(*corev1.Pod)) // no other is in the index
 	}
-	for _, p := range all {
-		if p.DeletionTimestamp != nil && p.Spec.NodeName == "" {
-			if err := c.removePod(ctx, p, "", ""); err != nil {
-				return 0, err
-			}
-		}
-	}
+	c.safeUntil.Store(events + int64(c.threshold-len(all)))
 	for _, p := range ExcessTerminated(all, c.threshold) {
 		if err := c.removePod(ctx, p, "", ""); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removeOrphans deletes the pods of a node that stays missing.
+func (c *Controller) removeOrphans(ctx context.Context, node string) (time.Duration, error) {
+	orphans := c.index.ListOnNode(node)
+	if len(orphans) == 0 || !c.isMissing(node) {
+		delete(c.missingSince, node)
+		return 0, nil
+	}
+	if c.missingSince[node].IsZero() {
+		c.missingSince[node] = time.Now()
+	}
+	if left := quarantine - time.Since(c.missingSince[node]); left > 0 {
+		return left, nil
+	}
+	if _, err := c.kit.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{}); err == nil {
+		return 0, nil // its event is to come
+	} else if !apierrors.IsNotFound(err) {
+		return 0, fmt.Errorf("read node: %w", err)
+	}
+	for _, p := range orphans {
+		if err := c.removePod(ctx, p, "DeletionByPodGC", "PodGC: node no longer exists"); err != nil {
 			return 0, err
 		}
 	}
-	return after, nil
-}
-
-// removeOrphans deletes the pods of nodes that stay missing.
-func (c *Controller) removeOrphans(ctx context.Context, all []*corev1.Pod) (time.Duration, error) {
-	now := time.Now()
-	byNode := map[string][]*corev1.Pod{}
-	for _, p := range all {
-		if p.Spec.NodeName == "" {
-			continue
-		}
-		if _, err := c.nodes.Get(p.Spec.NodeName); apierrors.IsNotFound(err) {
-			byNode[p.Spec.NodeName] = append(byNode[p.Spec.NodeName], p)
-		}
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for n := range c.missingNodes {
-		if _, still := byNode[n]; !still {
-			delete(c.missingNodes, n)
-		}
-	}
-	var after time.Duration
-	for n, orphaned := range byNode {
-		since, known := c.missingNodes[n]
-		if !known {
-			since = now
-			c.missingNodes[n] = now
-		}
-		if left := quarantine - now.Sub(since); left > 0 {
-			if after == 0 || left < after {
-				after = left
-			}
-			continue
-		}
-		_, err := c.kit.Client.CoreV1().Nodes().Get(ctx, n, metav1.GetOptions{})
-		if !apierrors.IsNotFound(err) {
-			continue
-		}
-		for _, p := range orphaned {
-			if err := c.removePod(ctx, p, "DeletionByPodGC", "PodGC: node no longer exists"); err != nil {
-				return 0, err
-			}
-		}
-		delete(c.missingNodes, n)
-	}
-	return after, nil
+	delete(c.missingSince, node)
+	return 0, nil
 }
 
 // removePod deletes a pod at once, without waiting for a kubelet. Before that

@@ -2,6 +2,7 @@ package podgc_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -85,5 +86,27 @@ func TestPodsOfOneSecondAreCollectedInOneOrder(t *testing.T) {
 	b.UID, b.Status.Phase = "b", corev1.PodSucceeded
 	if podgc.ExcessTerminated([]*corev1.Pod{a, b}, 1)[0] != podgc.ExcessTerminated([]*corev1.Pod{b, a}, 1)[0] {
 		t.Error("two passes over the same pods would delete both")
+	}
+}
+
+func TestPodsThatEndAreNotLookedAtUntilThereAreTooMany(t *testing.T) {
+	for _, threshold := range []int{10, 10000} {
+		client := fake.NewClientset()
+		factory := informers.NewSharedInformerFactory(client, 0)
+		c, err := podgc.New(component.Kit{Client: client, Informers: factory}, threshold)
+		passes := 0
+		for i := 0; i <= threshold && err == nil; i++ {
+			p := on("", fmt.Sprint(i))
+			p.Status.Phase = corev1.PodSucceeded
+			err = c.Reads[1].Informer.GetStore().Add(p)
+			for _, key := range c.Reads[1].Keys(p) {
+				passes++
+				_, err = c.Reconcile(t.Context(), key)
+			}
+		}
+		deleted := slices.DeleteFunc(client.Actions(), func(a clienttesting.Action) bool { return a.GetVerb() != "delete" })
+		if err != nil || passes != 2 || len(deleted) != 1 {
+			t.Errorf("one pod more than %d: %d passes have deleted %d: %v", threshold, passes, len(deleted), err)
+		}
 	}
 }

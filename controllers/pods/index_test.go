@@ -1,10 +1,13 @@
 package pods_test
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/tools/cache"
@@ -66,6 +69,32 @@ func TestPodsAndServicesFindEachOtherWithAsMuchWorkAmongTenThousand(t *testing.T
 		}
 		if got := index.ListSelected("shop", labels.Everything()); len(got) != size || len(index.ListSelected("other", selector))+len(index.ListSelected("shop", labels.Nothing())) > 0 {
 			t.Errorf("all of %d pods are %d, or some are found where there are none", size, len(got))
+		}
+	}
+}
+
+func TestAPodFindsItsBudgetsWithAsMuchWorkAmongTenThousand(t *testing.T) {
+	exists := func(key string) []metav1.LabelSelectorRequirement {
+		return []metav1.LabelSelectorRequirement{{Key: key, Operator: metav1.LabelSelectorOpExists}}
+	}
+	for _, size := range []int{10, 10000} {
+		selectors := map[string]*metav1.LabelSelector{"all": {}, "none": nil, "any-app": {MatchExpressions: exists("app")}, "any-tier": {MatchExpressions: exists("tier")}}
+		for i := range size {
+			selectors[fmt.Sprint(i)] = &metav1.LabelSelector{MatchLabels: map[string]string{"app": fmt.Sprint(i)}}
+		}
+		budgets := cache.NewSharedIndexInformer(nil, nil, 0, cache.Indexers{})
+		err := component.IndexSelectors(budgets)
+		for name, s := range selectors {
+			b := &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name}, Spec: policyv1.PodDisruptionBudgetSpec{Selector: s}}
+			err = errors.Join(err, budgets.GetStore().Add(b))
+		}
+		var got []string
+		work, pod := 0, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Labels: map[string]string{"app": "7"}}}
+		for _, b := range component.ListBudgets(countingIndexer{budgets.GetIndexer(), &work}, pod) {
+			got = append(got, b.Name)
+		}
+		if slices.Sort(got); err != nil || work != 4 || !slices.Equal(got, []string{"7", "all", "any-app"}) {
+			t.Errorf("of %d budgets %d were read, and %v select the pod: %v", size, work, got, err)
 		}
 	}
 }

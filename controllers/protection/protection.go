@@ -8,7 +8,9 @@ package protection
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -170,18 +172,31 @@ func (c *Claims) updateUnusedCondition(ctx context.Context, claim *corev1.Persis
 	return got, nil
 }
 
-// isUsed asks the informer first, because that costs little, and then the API.
+// isUsed asks the informer first, because that costs little, and then the API, page by page. Once the informer has
+// reached the revision of that list it knows as much.
 func (c *Claims) isUsed(ctx context.Context, key run.Key) (bool, error) {
-	for _, o := range run.ByIndex(c.pods, claimIndex, key.String()) {
-		if p, ok := o.(*corev1.Pod); ok && keepsClaim(p, key.Name) {
-			return true, nil
+	options, listed := metav1.ListOptions{Limit: 10}, uint64(math.MaxUint64)
+	for {
+		isCurrent := run.StoreRevision(c.pods) >= listed // before its pods are read
+		used := slices.ContainsFunc(run.ByIndex(c.pods, claimIndex, key.String()), func(o any) bool {
+			p, ok := o.(*corev1.Pod)
+			return ok && keepsClaim(p, key.Name)
+		})
+		if used || isCurrent {
+			return used, nil
 		}
+		l, err := c.kit.Client.CoreV1().Pods(key.Namespace).List(ctx, options)
+		if err != nil {
+			return false, fmt.Errorf("list pods: %w", err)
+		}
+		if used = slices.ContainsFunc(l.Items, func(p corev1.Pod) bool { return keepsClaim(&p, key.Name) }); used || l.Continue == "" {
+			return used, nil
+		}
+		if listed, err = strconv.ParseUint(l.ResourceVersion, 10, 64); err != nil {
+			return false, fmt.Errorf("read revision of pods: %w", err)
+		}
+		options = metav1.ListOptions{Limit: 500, Continue: l.Continue}
 	}
-	l, err := c.kit.Client.CoreV1().Pods(key.Namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return false, fmt.Errorf("list pods: %w", err)
-	}
-	return slices.ContainsFunc(l.Items, func(p corev1.Pod) bool { return keepsClaim(&p, key.Name) }), nil
 }
 
 func (c *Claims) updateClaim(ctx context.Context, up *corev1.PersistentVolumeClaim) error {

@@ -5,6 +5,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/kubernetes/fake"
+	clienttesting "k8s.io/client-go/testing"
+	"k8s.io/client-go/tools/cache"
+
+	"skein.dev/skein/api/component"
+	"skein.dev/skein/controllers/run"
 )
 
 func TestAPodKeepsItsClaimsUntilItsNodeIsDone(t *testing.T) {
@@ -38,5 +45,26 @@ func TestAPodKeepsItsClaimsUntilItsNodeIsDone(t *testing.T) {
 				t.Errorf("the claim is kept: %v, want %v", got, c.want)
 			}
 		})
+	}
+}
+
+func TestPodsAreListedOnlyWhileTheInformerIsBehind(t *testing.T) {
+	for _, row := range []struct {
+		shown        string
+		pods, listed int
+	}{{"7", 10, 10}, {"7", 10000, 10}, {"6", 10000, 10000}} {
+		client, listed := fake.NewClientset(), 0
+		client.PrependReactor("list", "pods", func(a clienttesting.Action) (bool, runtime.Object, error) {
+			l := &corev1.PodList{Items: make([]corev1.Pod, min(row.pods-listed, int(a.(clienttesting.ListActionImpl).ListOptions.Limit)))}
+			if listed += len(l.Items); listed < row.pods {
+				l.ResourceVersion, l.Continue = "7", "more"
+			}
+			return true, l, nil
+		})
+		c := &Claims{kit: component.Kit{Client: client}, pods: cache.NewSharedIndexInformer(nil, nil, 0, cache.Indexers{})}
+		c.pods.GetStore().Bookmark(row.shown)
+		if used, err := c.isUsed(t.Context(), run.Key{Namespace: "shop", Name: "data"}); used || err != nil || listed != row.listed {
+			t.Errorf("%+v: %d were listed; used %v, %v", row, listed, used, err)
+		}
 	}
 }

@@ -157,7 +157,7 @@ func (q *queue) processNextItem(ctx context.Context, b *workerDeadline) bool {
 // releaseKey lets the workqueue hand a key out again, whose reconcile has begun at that time.
 func (q *queue) releaseKey(key Key, began time.Time) {
 	const restFactor, minRest, maxRest = 4, 20 * time.Millisecond, time.Second
-	if rest := restFactor * time.Since(began); q.c.Paced && rest >= minRest {
+	if rest := restFactor * time.Since(began); q.c.Paced && rest >= minRest && (q.c.IsUrgent == nil || !q.c.IsUrgent(key)) {
 		time.AfterFunc(min(rest, maxRest), func() { q.keys.Done(key) })
 		return
 	}

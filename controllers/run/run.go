@@ -58,6 +58,8 @@ type Controller struct {
 	// reconciles that cost as much for one change as for many: in a burst they take the changes together, and a
 	// fraction of a core.
 	Paced bool
+	// IsUrgent, if set, names the keys of a paced controller that never rest.
+	IsUrgent func(Key) bool
 	// Reconcile brings the actual state closer to the one that the key's object
 	// asks for. It is called again after the returned duration unless that is
 	// zero, with back-off after an error, and whenever a source changes. It is

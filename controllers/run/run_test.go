@@ -275,25 +275,33 @@ func TestRunStartsAgainForALaterEpoch(t *testing.T) {
 
 func TestAPacedKeyTakesABurstOfChangesTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var reconciled, changed, shown atomic.Int64
+		var reconciled, urgent, changed, shown atomic.Int64
 		start(t, run.Config{Controllers: []run.Controller{{
-			Name: "paced", Paced: true,
+			Name: "paced", Paced: true, IsUrgent: func(k run.Key) bool { return k.Name == "urgent" },
 			Feed: func(_ context.Context, add func(run.Key)) error {
 				for range 1000 {
 					changed.Add(1)
 					add(run.Key{Name: "busy"})
+					add(run.Key{Name: "urgent"})
 					time.Sleep(time.Millisecond)
 				}
 				return nil
 			},
-			Reconcile: func(context.Context, run.Key) (time.Duration, error) {
-				reconciled.Add(1)
-				shown.Store(changed.Load())
+			Reconcile: func(_ context.Context, k run.Key) (time.Duration, error) {
+				if k.Name == "urgent" {
+					urgent.Add(1)
+				} else {
+					reconciled.Add(1)
+					shown.Store(changed.Load())
+				}
 				time.Sleep(10 * time.Millisecond)
 				return 0, nil
 			},
 		}}}, nil)
 		time.Sleep(2 * time.Second)
+		if urgent.Load() < 100 {
+			t.Errorf("%d reconciles of the urgent key: it has rested", urgent.Load())
+		}
 		if reconciled.Load() > 22 || shown.Load() != 1000 {
 			t.Errorf("%d reconciles of 10 ms in a second, the last after change %d of 1000", reconciled.Load(), shown.Load())
 		}

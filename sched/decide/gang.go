@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // Gang is the part of a pod group that has no nodes yet.
@@ -58,13 +61,13 @@ func PlaceGang(s *Snapshot, g Gang, seed uint64) GangPlan {
 
 // PreemptForGang looks for pods of lower priority whose deletion lets enough pods of the gang
 // fit. If no such pods exist it names none: nothing is deleted for a part of a gang.
-func PreemptForGang(s *Snapshot, g Gang, seed uint64, budgets []Budget) GangPlan {
+func PreemptForGang(s *Snapshot, g Gang, seed uint64, budgets Budgets) GangPlan {
 	var best GangPlan
 	var bestCost *victimSet
 	for _, domain := range g.listDomains(s, seed) {
 		t := newTrial(s, g, domain)
 		t.placeFitting(seed)
-		t.preemptUntil(g.Needed, seed, slices.Clone(budgets))
+		t.preemptUntil(g.Needed, seed, budgets)
 		if len(t.placed) < g.Needed || len(t.victims) == 0 {
 			continue
 		}
@@ -167,16 +170,24 @@ func (t *trial) placeFitting(seed uint64) {
 	}
 }
 
-// preemptUntil makes room for one pod after the other until enough are placed. It spends budgets.
-func (t *trial) preemptUntil(needed int, seed uint64, budgets []Budget) {
+// preemptUntil makes room for one pod after the other until enough are placed.
+func (t *trial) preemptUntil(needed int, seed uint64, budgets Budgets) {
+	spent := map[types.NamespacedName]int32{}
+	remaining := func(p *corev1.Pod) []Budget {
+		all := budgets.listCovering(p)
+		for i := range all {
+			all[i].DisruptionsAllowed -= spent[all[i].Key]
+		}
+		return all
+	}
 	for _, p := range slices.Clone(t.left) {
 		if len(t.placed) >= needed {
 			return
 		}
 		d := t.decidePod(p, seed) // the victims of an earlier one may have left room
 		if d.Node == "" && d.Blocked == "" && !p.profile().NoGangPreemption {
-			found := Preempt(t.snapshot, p, d, budgets)
-			t.removeVictims(found.Victims, budgets)
+			found := Preempt(t.snapshot, p, d, remaining)
+			t.removeVictims(found.Victims, budgets, spent)
 			d.Node = found.Node
 		}
 		if d.Node != "" {
@@ -224,13 +235,11 @@ func (t *trial) takeVolumes(p *PodInfo, n *Node) {
 	}
 }
 
-func (t *trial) removeVictims(victims []*PodInfo, budgets []Budget) {
+func (t *trial) removeVictims(victims []*PodInfo, budgets Budgets, spent map[types.NamespacedName]int32) {
 	for _, v := range victims {
 		t.editNodes(func(n *Node) bool { return slices.Contains(n.pods, v) }, func(n *Node) { n.removePod(v) })
-		for i := range budgets {
-			if budgets[i].covers(v) {
-				budgets[i].DisruptionsAllowed--
-			}
+		for _, b := range budgets.listCovering(v.Object) {
+			spent[b.Key]++
 		}
 	}
 	t.victims = append(t.victims, victims...)

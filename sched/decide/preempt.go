@@ -9,16 +9,23 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // Budget is a PodDisruptionBudget with what it still allows.
 type Budget struct {
-	Namespace          string
-	Selector           labels.Selector
+	Key                types.NamespacedName
 	DisruptionsAllowed int32
-	// DisruptedPods are the names of pods that it has counted as disrupted.
-	DisruptedPods map[string]bool
+}
+
+// Budgets returns those against which a pod's deletion would count, in a slice of the caller's own. Nil: there are none.
+type Budgets func(*corev1.Pod) []Budget
+
+func (b Budgets) listCovering(p *corev1.Pod) []Budget {
+	if b == nil {
+		return nil
+	}
+	return b(p)
 }
 
 // Preemption is the plan to delete pods so that a pending one fits.
@@ -43,7 +50,7 @@ const (
 // does the least harm, after d found no node for p. It prefers few broken
 // budgets, then victims of low priority, few victims, and young ones. No pod is
 // deleted that could stay.
-func Preempt(s *Snapshot, p *PodInfo, d Decision, budgets []Budget) Preemption {
+func Preempt(s *Snapshot, p *PodInfo, d Decision, budgets Budgets) Preemption {
 	if why := whyIneligible(s, p); why != "" {
 		return Preemption{Message: why}
 	}
@@ -145,7 +152,7 @@ type victimSet struct {
 // such pods why has the reason. It first removes all pods of lower priority and
 // then puts back, the most important first, each that p can run beside. The
 // filters holds the filters made once for p, so a trial costs only what the node holds.
-func (all activeFilters) selectVictims(n *Node, p *PodInfo, budgets []Budget) (victims *victimSet, why []string) {
+func (all activeFilters) selectVictims(n *Node, p *PodInfo, budgets Budgets) (victims *victimSet, why []string) {
 	var lower []*PodInfo
 	for _, other := range n.pods {
 		if other.Priority < p.Priority {
@@ -203,18 +210,13 @@ func startTime(p *PodInfo) time.Time {
 
 // splitByBudget separates the pods whose deletion would break a budget from the
 // others.
-func splitByBudget(all []*PodInfo, budgets []Budget) (breaking, free []*PodInfo) {
-	left := make([]int32, len(budgets))
-	for i := range budgets {
-		left[i] = budgets[i].DisruptionsAllowed
-	}
+func splitByBudget(all []*PodInfo, budgets Budgets) (breaking, free []*PodInfo) {
+	spent := map[types.NamespacedName]int32{}
 	for _, p := range all {
 		breaks := false
-		for i := range budgets {
-			if budgets[i].covers(p) {
-				left[i]--
-				breaks = breaks || left[i] < 0
-			}
+		for _, b := range budgets.listCovering(p.Object) {
+			spent[b.Key]++
+			breaks = breaks || spent[b.Key] > b.DisruptionsAllowed
 		}
 		if breaks {
 			breaking = append(breaking, p)
@@ -223,12 +225,6 @@ func splitByBudget(all []*PodInfo, budgets []Budget) (breaking, free []*PodInfo)
 		}
 	}
 	return breaking, free
-}
-
-// covers reports whether the pod's deletion would count against the budget.
-func (b *Budget) covers(p *PodInfo) bool {
-	return len(p.Object.Labels) > 0 && b.Namespace == p.Object.Namespace && !b.Selector.Empty() && !b.DisruptedPods[p.Object.Name] &&
-		b.Selector.Matches(labels.Set(p.Object.Labels))
 }
 
 // compareCost is negative if deleting c's pods does less harm than deleting o's.

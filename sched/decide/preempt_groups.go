@@ -37,7 +37,7 @@ func (s *Snapshot) listIndivisible(p *PodInfo) map[string][]*PodInfo {
 
 // selectWholeVictims is selectVictims for a cluster with indivisible groups. A victim of such a
 // group takes all its pods along, on any node; the room that they leave on n may spare others.
-func (all activeFilters) selectWholeVictims(n *Node, p *PodInfo, budgets []Budget, groups map[string][]*PodInfo) (victims *victimSet, why []string) {
+func (all activeFilters) selectWholeVictims(n *Node, p *PodInfo, budgets Budgets, groups map[string][]*PodInfo) (victims *victimSet, why []string) {
 	var whole []*PodInfo
 	for {
 		c, why := all.selectVictims(n, p, budgets)
@@ -68,7 +68,7 @@ func (all activeFilters) selectWholeVictims(n *Node, p *PodInfo, budgets []Budge
 }
 
 // newVictimSet returns the deletion of some pods, of which there is at least one.
-func newVictimSet(node string, victims []*PodInfo, budgets []Budget) *victimSet {
+func newVictimSet(node string, victims []*PodInfo, budgets Budgets) *victimSet {
 	victims = slices.SortedFunc(slices.Values(victims), compareImportance)
 	breaking, _ := splitByBudget(victims, budgets)
 	return &victimSet{node: node, victims: victims, violations: len(breaking)}

@@ -93,7 +93,6 @@ type Cluster struct {
 	changedNodes map[string]bool // since lastSnapshot
 	nominated    map[types.UID]string
 	groups       groupIndex
-	priorities   map[int32]int // the number of pods that have each
 	tallies      *tallies
 	indivisible  map[string]bool
 }
@@ -108,7 +107,7 @@ func NewCluster() *Cluster {
 	return &Cluster{
 		nodes: map[string]*Node{}, placements: map[types.UID]placement{}, namespaces: map[string]labels.Set{},
 		lastSnapshot: &Snapshot{}, changedNodes: map[string]bool{}, nominated: map[types.UID]string{}, groups: newGroupIndex(),
-		priorities: map[int32]int{}, tallies: &tallies{}, rebuildAll: true,
+		tallies: &tallies{}, rebuildAll: true,
 	}
 }
 
@@ -167,7 +166,6 @@ func (c *Cluster) SetPod(node string, p *PodInfo) {
 	n.ports = append(slices.Clone(n.ports), p.ports...)
 	c.placements[p.Object.UID] = placement{node: node, pod: p}
 	c.groups.countPod(p, 1)
-	c.priorities[p.Priority]++
 }
 
 // RemovePod stops counting a pod.
@@ -178,9 +176,6 @@ func (c *Cluster) RemovePod(uid types.UID) {
 	}
 	delete(c.placements, uid)
 	c.groups.countPod(at.pod, -1)
-	if c.priorities[at.pod.Priority]--; c.priorities[at.pod.Priority] == 0 {
-		delete(c.priorities, at.pod.Priority)
-	}
 	n := c.copyNodeForEdit(at.node)
 	n.pods = slices.DeleteFunc(slices.Clone(n.pods), func(p *PodInfo) bool { return p == at.pod })
 	n.countPod(at.pod, -1)
@@ -192,16 +187,6 @@ func (c *Cluster) RemovePod(uid types.UID) {
 	if n.Object == nil && len(n.pods) == 0 && len(n.nominated) == 0 {
 		delete(c.nodes, at.node)
 	}
-}
-
-// HasPodBelow reports whether a pod of lower priority is counted: else there is none to preempt.
-func (c *Cluster) HasPodBelow(priority int32) bool {
-	for p := range c.priorities {
-		if p < priority {
-			return true
-		}
-	}
-	return false
 }
 
 // NodeOf returns the node a pod is counted on, "" if none.

@@ -228,9 +228,7 @@ func (w *world) runCommand(line string) error {
 		if err != nil {
 			return err
 		}
-		w.budgets = append(w.budgets, decide.Budget{
-			Namespace: "default", Selector: labels.SelectorFromSet(labels.Set{"app": arg(1)}), DisruptionsAllowed: int32(allowed),
-		})
+		w.budgets = append(w.budgets, decide.Budget{Key: types.NamespacedName{Name: arg(1)}, DisruptionsAllowed: int32(allowed)})
 		return nil
 	case "delete": // delete web-1 web-2: the pods are gone
 		for _, name := range f[1:] {
@@ -313,7 +311,9 @@ func (w *world) preempt(p *decide.PodInfo) {
 		fmt.Fprintln(&w.out, "  fits on", d.Node)
 		return
 	}
-	got := decide.Preempt(s, p, d, w.budgets)
+	got := decide.Preempt(s, p, d, func(victim *corev1.Pod) []decide.Budget {
+		return slices.DeleteFunc(slices.Clone(w.budgets), func(b decide.Budget) bool { return b.Key.Name != victim.Labels["app"] })
+	})
 	if got.Node == "" {
 		fmt.Fprintln(&w.out, " ", got.Message)
 		return
