@@ -23,6 +23,7 @@ import (
 	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/daemon"
 	"skein.dev/skein/link"
 )
 
@@ -72,16 +73,23 @@ func newLinkToken(c Config) *cobra.Command {
 	return cmd
 }
 
-func parseInvitation(pods, addresses []string) (i clusterset.Invitation, _ error) {
+func parsePodRanges(pods []string) (ranges []netip.Prefix, _ error) {
 	if len(pods) == 0 {
-		return i, hint.Add(errors.New("--pods is needed"), "it is the other cluster's --cluster-cidr, as --pods 10.245.0.0/16")
+		return nil, hint.Add(errors.New("--pods is needed"), "it is the other cluster's --cluster-cidr, as --pods 10.245.0.0/16")
 	}
 	for _, text := range pods {
 		p, err := netip.ParsePrefix(text)
 		if err != nil {
-			return i, fmt.Errorf("pods %q: want a range like 10.245.0.0/16", text)
+			return nil, fmt.Errorf("pods %q: want a range like 10.245.0.0/16", text)
 		}
-		i.Pods = append(i.Pods, p)
+		ranges = append(ranges, p)
+	}
+	return ranges, nil
+}
+
+func parseInvitation(pods, addresses []string) (i clusterset.Invitation, err error) {
+	if i.Pods, err = parsePodRanges(pods); err != nil {
+		return i, err
 	}
 	for _, text := range addresses {
 		at, err := netip.ParseAddrPort(text)
@@ -99,6 +107,7 @@ func parseInvitation(pods, addresses []string) (i clusterset.Invitation, _ error
 func newLinkAdd(c Config) *cobra.Command {
 	var token joinToken
 	var users bool
+	var pods []string
 	cmd := &cobra.Command{
 		Use: "add NAME --token-file FILE", Short: "Link this cluster to the one that has made the token, and call that NAME", Args: cobra.ExactArgs(1),
 		Long: "add links two clusters, both ways. Of three or more, link each pair: nothing passes through one to another.",
@@ -110,13 +119,18 @@ func newLinkAdd(c Config) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			addition := clusterset.Addition{Name: args[0], Token: text, Users: users}
+			if addition.Pods, err = parsePodRanges(pods); err != nil {
+				return err
+			}
 			var links status.Links
-			if err := c.askMesh(cmd.Context(), postJSON(clusterset.Path, clusterset.Addition{Name: args[0], Token: text, Users: users}, "add link"), &links); err != nil {
+			if err := c.askMesh(cmd.Context(), postJSON(clusterset.Path, addition, "add link"), &links); err != nil {
 				return err
 			}
 			return (&output{}).writeResult(c.Streams.Out, links, func(w io.Writer) { printLinks(w, links, time.Now()) })
 		},
 	}
+	cmd.Flags().StringSliceVar(&pods, "pods", []string{daemon.DefaultConfig().ClusterCIDRs[0].String()}, "that cluster's ranges for pods, its --cluster-cidr; a token for others is refused")
 	cmd.Flags().StringVar(&token.text, "token", "", "the token itself; --token-file keeps it out of the shell's history")
 	cmd.Flags().StringVar(&token.file, "token-file", "", "file with the token; - is the standard input")
 	cmd.Flags().BoolVar(&users, "users", false, usersUsage)

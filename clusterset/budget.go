@@ -8,6 +8,7 @@ const (
 	maxEntry, maxCatalog, maxEntries = 16 << 20, 256 << 20, 10000
 	namespacePart                    = 4
 	sliceCost                        = 8 << 10 // each becomes an object in the store
+	recordCost                       = 64      // of one port at one address, in the DNS and the proxy of each machine
 )
 
 var errCatalogTooLarge = fmt.Errorf("a link carries at most %d Services and Deployments, and %d MiB; a namespace gets 1/%d of that, one of them %d MiB",
@@ -59,7 +60,12 @@ func (b *budget) chargeEntry(e entry, cost int) (fits bool) {
 		return true
 	}
 	if e.Export != nil {
-		cost += sliceCost * len(e.Export.Slices)
+		for _, s := range e.Export.Slices {
+			cost += sliceCost
+			for _, endpoint := range s.Endpoints {
+				cost += recordCost * len(s.Ports) * len(endpoint.Addresses)
+			}
+		}
 	}
 	all, own := b.used[""], b.used[e.Key.Namespace]
 	if cost > maxEntry || all.entries >= maxEntries || all.cost+cost > maxCatalog ||

@@ -2,14 +2,17 @@ package clusterset
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"maps"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,6 +25,7 @@ import (
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	corev1 "k8s.io/api/core/v1"
+
 	api "skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member"
@@ -43,19 +47,21 @@ const (
 	deploymentKind kind = "Deployment"
 )
 
-// entry is one message of a catalog: an item as it is now. Without Export and Workload it is gone. Kinds
+// entry is one message of a catalog: an item as it is now. Without Export, Workload and Withheld it is gone. Kinds
 // that the reader does not know are ignored.
 type entry struct {
 	item
 	Export   *merge.Export `json:"export,omitempty"`
 	Workload *workload     `json:"workload,omitempty"`
+	// Withheld says that the item is there and too large: the reader keeps its copy, or the address of its import.
+	Withheld bool `json:"withheld,omitempty"`
 	// Complete says that the entries so far are the whole catalog, Current that the sender has a quorum. It
 	// ends the stream when that changes.
 	Complete bool `json:"complete,omitempty"`
 	Current  bool `json:"current,omitempty"`
 }
 
-func (e *entry) isGone() bool { return e.Export == nil && e.Workload == nil }
+func (e *entry) isGone() bool { return e.Export == nil && e.Workload == nil && !e.Withheld }
 
 // catalogPause gathers the changes of a burst: an entry has all endpoints of its Service.
 const catalogPause = 50 * time.Millisecond
@@ -90,6 +96,7 @@ func (k *Links) serveCatalog(ctx context.Context, to string, stream net.Conn) er
 	out, tick := &catalogWriter{Writer: bufio.NewWriter(stream), sent: map[item][32]byte{}, used: newBudget()}, time.NewTicker(time.Second)
 	defer tick.Stop()
 	var dead map[string]bool
+	refused := map[item]time.Time{}
 	for first := true; k.hasQuorum() == current; first = false {
 		members := k.cfg.View.Changed()
 		if now := listDead(k.cfg.View); !maps.Equal(now, dead) {
@@ -98,10 +105,16 @@ func (k *Links) serveCatalog(ctx context.Context, to string, stream net.Conn) er
 				dirty.Add(i)
 			}
 		}
-		for i := range dirty.Take() {
+		for i, since := range refused {
+			if time.Since(since) > time.Minute { // there may be room by now
+				dirty.Add(i)
+			}
+		}
+		for _, i := range k.source.sortByAge(maps.Keys(dirty.Take()), exports) {
 			_, wasTold := out.sent[i]
 			e := k.buildEntry(i, exports, to, dead, wasTold)
-			if !out.writeChanged(e) {
+			if delete(refused, i); !out.writeChanged(e) {
+				refused[i] = time.Now()
 				k.warnOfSize(i, to)
 			}
 			if e.Workload != nil && e.Workload.isLeaving { // one that is not spread any more is not watched
@@ -122,6 +135,22 @@ func (k *Links) serveCatalog(ctx context.Context, to string, stream net.Conn) er
 		}
 	}
 	return errQuorumChanged
+}
+
+// sortByAge returns the oldest items first, after those that are gone: where not all fit, each stream has the same.
+func (s *source) sortByAge(items iter.Seq[item], exports cache.SharedIndexInformer) []item {
+	created := map[item]int64{}
+	for i := range items {
+		created[i] = 0
+		if d := getObject[appsv1.Deployment](s.deployments, i.Key); d != nil && i.Kind == deploymentKind {
+			created[i] = d.CreationTimestamp.Unix()
+		} else if e := getObject[mcs.ServiceExport](exports, i.Key); e != nil {
+			created[i] = e.CreationTimestamp.Unix()
+		}
+	}
+	return slices.SortedFunc(maps.Keys(created), func(a, b item) int {
+		return cmp.Or(cmp.Compare(created[a], created[b]), cmp.Compare(a.Key.Namespace, b.Key.Namespace), cmp.Compare(a.Key.Name, b.Key.Name), cmp.Compare(a.Kind, b.Kind))
+	})
 }
 
 // catchUp returns once the informers show all that is committed. A follower that is behind would have the other
@@ -207,11 +236,11 @@ type catalogWriter struct {
 func (w *catalogWriter) writeEntry(e any) { _ = tunnel.WriteMessage(w, e) }
 
 // writeChanged writes e unless the reader has it so. Of a thing that it never had it hears not even the name.
-// One that does not fit is written as gone, for the reader would refuse the whole catalog.
+// One that does not fit is written as withheld, or if not even that fits as gone: the reader would refuse the whole catalog.
 func (w *catalogWriter) writeChanged(e entry) (fits bool) {
 	raw, _ := json.Marshal(e) // it has no value that JSON cannot have
 	if !w.used.chargeEntry(e, estimateCost(raw)) {
-		w.writeChanged(entry{item: e.item})
+		w.writeChanged(entry{item: e.item, Withheld: !e.Withheld})
 		return false
 	}
 	sum := sha256.Sum256(raw)

@@ -25,11 +25,12 @@ import (
 	api "skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/clusterset/merge"
+	"skein.dev/skein/clusterset/tunnel"
 )
 
 // newTestImporter returns that of east, and what it knows of west.
 func newTestImporter() (*Importer, *remote) {
-	m := (&Links{cfg: Config{Kit: component.Kit{Log: slog.New(slog.DiscardHandler), Recorder: &events.FakeRecorder{}}}}).NewImporter()
+	m := (&Links{source: &source{deployments: cache.NewSharedIndexInformer(nil, nil, 0, nil)}, cfg: Config{Kit: component.Kit{Log: slog.New(slog.DiscardHandler), Recorder: &events.FakeRecorder{}}}}).NewImporter()
 	west := newRemote(link{Name: "west", Ranges: []netip.Prefix{netip.MustParsePrefix("10.245.0.0/16")}})
 	m.name, m.remotes, m.missing = "east", map[string]*remote{"west": west}, map[types.NamespacedName]map[string]time.Time{}
 	return m, west
@@ -68,6 +69,7 @@ func TestAnEntryThatWouldFillMemoryOrStoreIsRefused(t *testing.T) {
 	slice := `{"name":"a","addressType":"IPv4","endpoints":[{"addresses":["10.245.0.1"]}]}`
 	for what, text := range map[string]string{
 		"containers": `"kind":"Deployment","workload":{"original":{"spec":{"template":{"spec":{"containers":[null` + strings.Repeat(",null", 100000) + `]}}}}}`,
+		"records":    `"kind":"Service","export":{"slices":[{"ports":[{}` + strings.Repeat(",{}", 5000) + `],"endpoints":[{"addresses":["10.245.0.1"` + strings.Repeat(`,"10.245.0.1"`, 99) + `]}]}]}`,
 		"slices":     `"kind":"Service","export":{"slices":[` + slice + strings.Repeat(","+slice, 3000) + `]}`,
 	} {
 		_, err := sendCatalog(t, func(w *catalogWriter) {
@@ -77,6 +79,46 @@ func TestAnEntryThatWouldFillMemoryOrStoreIsRefused(t *testing.T) {
 			t.Errorf("many %s: %v", what, err)
 		}
 	}
+}
+
+func TestAnEntryThatGrowsTooLargeIsWithheldAndNotGone(t *testing.T) {
+	i := nameItem(serviceKind, "shop", 0)
+	west, _ := sendCatalog(t, func(w *catalogWriter) {
+		w.writeChanged(entry{item: i, Export: &merge.Export{}})
+		w.writeChanged(entry{item: i, Export: &merge.Export{Slices: make([]merge.Slice, 3000)}})
+	})
+	v, _ := (&Importer{remotes: map[string]*remote{"west": west}}).viewItem(i)
+	if len(v.entries) > 0 || v.remotes["west"].current {
+		t.Errorf("west is believed to have %d exports", len(v.entries))
+	}
+}
+
+func TestANewStreamMayBeSlowAndEndsNoHandover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, west := newTestImporter()
+		d := newSpread("west")
+		d.Labels = map[string]string{api.OriginLabel: "west"}
+		if err := m.links.source.deployments.GetStore().Add(d); err != nil {
+			t.Fatal(err)
+		}
+		from, to := io.Pipe()
+		defer to.Close()
+		go func() { _ = m.readCatalog(t.Context(), west, from, func(bool) {}) }()
+		for i := range 10 {
+			time.Sleep(time.Second)
+			_ = tunnel.WriteMessage(to, entry{item: nameItem(serviceKind, "shop", i), Export: &merge.Export{}})
+		}
+		if synctest.Wait(); time.Now().After(west.trustedUntil) {
+			t.Error("west is overdue while its entries come")
+		}
+		_ = tunnel.WriteMessage(to, entry{Complete: true, Current: true})
+		for _, want := range []bool{false, true} {
+			time.Sleep(maxHandover - time.Second)
+			if v, _ := m.viewItem(item{deploymentKind, keyOf(d)}); v.remotes["west"].current != want {
+				t.Errorf("the copy may be deleted: %v, want %v", !want, want)
+			}
+		}
+	})
 }
 
 func TestOnlyPodsOfTheLinkedMeshAreItsEndpoints(t *testing.T) {
@@ -114,7 +156,8 @@ func TestAShareIsTakenOverLateAndGivenBackWithCare(t *testing.T) {
 			after   time.Duration
 			want    api.Share
 		}{
-			{"elects a leader as this peer gets the role", catalog, false, time.Second, api.Share{Replicas: 4, Elsewhere: counts, Recheck: takeoverAfter - time.Second}},
+			{"elects a leader as this peer gets the role", catalog, false, time.Second, api.Share{Replicas: 4, Elsewhere: counts, Unsettled: true, Recheck: takeoverAfter - time.Second}},
+			{"may just have come back", catalog, true, 0, api.Share{Replicas: 4, Elsewhere: counts, Unsettled: true, Recheck: settleAfter - time.Second}},
 			{"is well", catalog, true, time.Hour, api.Share{Replicas: 4, Elsewhere: counts}},
 			{"has just gone", nil, false, 0, api.Share{Replicas: 4, Recheck: takeoverAfter}},
 			{"stays away", nil, false, time.Minute, api.Share{Replicas: 6}},
@@ -160,6 +203,7 @@ func TestALinkNeedsANameAndRangesOfItsOwn(t *testing.T) {
 		{"north", "10.244.8.0/24", "this cluster uses 10.244.0.0/16"},
 		{"north", "10.245.0.0/20", "so do those of west"},
 		{"north", "0.0.0.0/0", "no range for pods"},
+		{"north", "169.0.0.0/8", "no range for pods"},
 		{"north", "169.254.0.0/16", "no range for pods"},
 	} {
 		r := &record{Name: "east", Links: []link{{Name: "west", RemoteKey: makeSecret(), Ranges: ranges("10.245.0.0/16")}}}

@@ -126,7 +126,8 @@ func (m *Importer) FindShare(d *appsv1.Deployment) (share api.Share, known bool)
 		}
 		since, why := m.explainAbsence(d, name, v)
 		if left := takeoverAfter - time.Since(since); left > 0 {
-			if recheckIn(left); w != nil { // it elects a leader, and its pods run
+			if recheckIn(left); w != nil { // it may only elect a leader, or count pods of machines that it has lost
+				share.Unsettled = true
 				addCounts(&share.Elsewhere, w, origin, generation)
 			}
 			continue
@@ -157,6 +158,8 @@ func (m *Importer) explainAbsence(d *appsv1.Deployment, name string, v view) (si
 		return time.Time{}, "is not linked to this one"
 	case slices.Contains(v.lost, name):
 		return r.lastCurrent, "is out of reach"
+	case slices.Contains(v.withholding, name):
+		return time.Time{}, "does not tell of it"
 	case !r.current:
 		return r.lastCurrent, "has no quorum"
 	}

@@ -65,11 +65,11 @@ func (m *Importer) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	running.Go(func() { m.followLinks(own) })
 	s := m.links.source
 	if !cache.WaitForCacheSync(own.Done(), s.services.HasSynced, s.deployments.HasSynced) {
 		return nil
 	}
+	running.Go(func() { m.followLinks(own) })
 	m.noteAllShares()
 	for !m.hasWork() {
 		select {
@@ -125,6 +125,8 @@ type view struct {
 	entries map[string]entry
 	// lost are those that are out of reach.
 	lost []string
+	// withholding are those that have the item and do not tell of it. They count as not current.
+	withholding []string
 }
 
 // viewItem returns false while a mesh has not had its time to be read.
@@ -136,13 +138,16 @@ func (m *Importer) viewItem(i item) (view, bool) {
 		if !r.settled {
 			return v, false
 		}
-		if e, ok := r.entries[i]; ok {
+		e, ok := r.entries[i]
+		if e.Withheld {
+			v.withholding = append(v.withholding, name)
+		} else if ok {
 			v.entries[name] = e
 		}
 		if r.entries == nil {
 			v.lost = append(v.lost, name)
 		}
-		v.remotes[name] = remote{link: r.link, current: r.current, lastCurrent: r.lastCurrent, returned: r.returned}
+		v.remotes[name] = remote{link: r.link, current: r.current && !e.Withheld, lastCurrent: r.lastCurrent, returned: r.returned}
 	}
 	return v, m.remotes != nil
 }

@@ -126,7 +126,8 @@ func (r *record) addLink(l link, used []netip.Prefix) error {
 		return fmt.Errorf("%s must have 1 to 16 ranges for pods", l.Name)
 	}
 	for _, p := range l.Ranges {
-		if p != p.Masked() || p.Bits() < 8 || !p.Addr().IsGlobalUnicast() || p.Addr().Is4In6() {
+		hasLinkLocal := p.Overlaps(netip.MustParsePrefix("169.254.0.0/16")) || p.Overlaps(netip.MustParsePrefix("fe80::/10"))
+		if hasLinkLocal || p != p.Masked() || p.Bits() < 8 || !p.Addr().IsGlobalUnicast() || p.Addr().Is4In6() {
 			return fmt.Errorf("%s is no range for pods", p)
 		}
 		if i := slices.IndexFunc(used, p.Overlaps); i >= 0 {

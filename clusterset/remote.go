@@ -14,6 +14,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	api "skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/quantity"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/clusterset/tunnel"
@@ -33,7 +34,7 @@ type remote struct {
 	settled bool
 	// lastCurrent is when current was last true, or else when this peer began to read the mesh.
 	lastCurrent time.Time
-	// returned is when current became true after the mesh had lost its shares.
+	// returned is when current became true after the mesh had lost its shares, or else when this peer began to read it.
 	returned time.Time
 }
 
@@ -41,8 +42,11 @@ type remote struct {
 // have to. A new holder of the role waits as long for sessions.
 const catalogGrace = 5 * time.Second
 
+// maxCatalogTime bounds how long a catalog may take whose entries keep coming.
+const maxCatalogTime = time.Minute
+
 func newRemote(l link) *remote {
-	return &remote{link: l, lastCurrent: time.Now(), trustedUntil: time.Now().Add(catalogGrace)}
+	return &remote{link: l, lastCurrent: time.Now(), returned: time.Now(), trustedUntil: time.Now().Add(catalogGrace)}
 }
 
 // followLinks keeps a remote for each link in force, and reads its catalog, until ctx ends.
@@ -127,7 +131,7 @@ func (m *Importer) followCatalog(ctx context.Context, r *remote) {
 	defer running.Wait()
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = stream.Close() })
-	incomplete := time.AfterFunc(time.Minute, cancel)
+	incomplete := time.AfterFunc(maxCatalogTime, cancel)
 	defer incomplete.Stop()
 	if err = tunnel.WriteMessage(stream, request{Catalog: true}); err == nil {
 		err = m.readCatalog(ctx, r, stream, func(current bool) {
@@ -178,6 +182,7 @@ func (m *Importer) readCatalog(ctx context.Context, r *remote, from io.Reader, c
 		}
 		if e.Complete && !isLive {
 			isLive = true
+			defer m.holdLeavingCopies(r, entries).Stop()
 			m.beginReading(ctx, r, entries, e.Current)
 			defer m.endReading(r)
 			completed(e.Current)
@@ -193,7 +198,8 @@ func (m *Importer) readCatalog(ctx context.Context, r *remote, from io.Reader, c
 		if entries[e.item] = e; e.isGone() {
 			delete(entries, e.item)
 		}
-		if !isLive && r.settled { // the former catalog is believed while the next one comes
+		// The former catalog is believed while the next one comes. For the first one all links wait.
+		if !isLive && (r.settled || time.Since(r.lastCurrent) < maxCatalogTime) {
 			r.trustedUntil = time.Now().Add(catalogGrace)
 		}
 		m.mu.Unlock()
@@ -229,6 +235,38 @@ func (e *entry) keepCredible(from link) bool {
 		return true
 	}
 	return false
+}
+
+// maxHandover is the default of a Deployment's progressDeadlineSeconds.
+const maxHandover = 10 * time.Minute
+
+// holdLeavingCopies marks as withheld, until the timer fires, the copies that keep their pods only until other meshes
+// have theirs. A new stream says nothing of them: it knows only who is named.
+func (m *Importer) holdLeavingCopies(r *remote, entries map[item]entry) *time.Timer {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var held []item
+	for _, obj := range m.links.source.deployments.GetStore().List() {
+		d := obj.(*appsv1.Deployment) // no other is in the store
+		if d.Labels[api.OriginLabel] != r.Name {
+			continue
+		}
+		weights, _ := api.ParseWeights(d.Annotations[api.ClustersAnnotation]) // if it is wrong, it names nobody
+		i := item{deploymentKind, keyOf(d)}
+		if _, isTold := entries[i]; !isTold && weights[m.name] == 0 {
+			entries[i], held = entry{item: i, Withheld: true}, append(held, i)
+		}
+	}
+	return time.AfterFunc(maxHandover, func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		for _, i := range held {
+			if entries[i].Withheld {
+				delete(entries, i)
+				m.noteChange(i)
+			}
+		}
+	})
 }
 
 func (m *Importer) beginReading(ctx context.Context, r *remote, entries map[item]entry, current bool) {

@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/clusterset/merge"
@@ -293,11 +294,7 @@ func (r *Router) carryPackets(ctx context.Context) error {
 	var written []netip.Prefix
 	for {
 		changed := r.tunnel.Changed()
-		routes, known := r.tunnel.Routes()
-		var ranges []netip.Prefix
-		for _, name := range slices.Sorted(maps.Keys(routes)) {
-			ranges = append(ranges, routes[name].Ranges...)
-		}
+		ranges, known := r.listRanges()
 		if known && !slices.Equal(ranges, written) {
 			if err := device.SetRoutes(ranges); err != nil {
 				return err
@@ -315,4 +312,19 @@ func (r *Router) carryPackets(ctx context.Context) error {
 			written = nil
 		}
 	}
+}
+
+// WatchRanges returns the pod ranges of the linked meshes, and a channel that is closed when they may have changed.
+func (r *Router) WatchRanges() ([]netip.Prefix, <-chan struct{}) {
+	changed := r.tunnel.Changed()
+	ranges, _ := r.listRanges()
+	return ranges, changed
+}
+
+func (r *Router) listRanges() (ranges []netip.Prefix, known bool) {
+	routes, known := r.tunnel.Routes()
+	for _, name := range slices.Sorted(maps.Keys(routes)) {
+		ranges = append(ranges, routes[name].Ranges...)
+	}
+	return ranges, known
 }

@@ -104,6 +104,9 @@ func (k *Links) addLink(ctx context.Context, a api.Addition) error {
 	case !slices.Equal(sorted(t.ToRanges), sorted(k.cfg.PodRanges)):
 		return refusal{fmt.Errorf("the token is for a cluster whose pods have %v, and this one's have %v", t.ToRanges, k.cfg.PodRanges)}
 	}
+	if !isWithinRanges(t.Ranges, a.Pods) {
+		return refusal{fmt.Errorf("the token would have %v routed to %s: if these are its pods, name them with --pods", t.Ranges, a.Name)}
+	}
 	l := newLink(a.Name, t.Ranges, a.Users)
 	l.RemoteKey, l.Secret, l.Peers, l.Extra = t.Key, t.Secret, t.Peers, t.Extra
 	used, isNew := k.listUsedRanges(), true
@@ -127,6 +130,12 @@ func (k *Links) addLink(ctx context.Context, a api.Addition) error {
 		return err
 	}
 	return k.awaitLink(ctx, l, isNew)
+}
+
+func isWithinRanges(inner, outer []netip.Prefix) bool {
+	return !slices.ContainsFunc(inner, func(p netip.Prefix) bool {
+		return !slices.ContainsFunc(outer, func(o netip.Prefix) bool { return o.Bits() <= p.Bits() && o.Contains(p.Addr()) })
+	})
 }
 
 // awaitLink returns once the link is connected. A new one that the other mesh has refused, or cannot have

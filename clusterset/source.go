@@ -16,13 +16,13 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/gentype"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"k8s.io/utils/ptr"
+
 	api "skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/sleep"
@@ -69,18 +69,9 @@ func (s *source) importsIn(namespace string) *gentype.ClientWithList[*mcs.Servic
 		func() *mcs.ServiceImport { return &mcs.ServiceImport{} }, func() *mcs.ServiceImportList { return &mcs.ServiceImportList{} })
 }
 
-// listWatcher is the part of a typed client that an informer needs.
-type listWatcher[L runtime.Object] interface {
-	List(context.Context, metav1.ListOptions) (L, error)
-	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
-}
-
 // newInformer returns one that its user runs. failed is called when its kind cannot be read.
-func newInformer[L runtime.Object](client listWatcher[L], like runtime.Object, failed func()) cache.SharedIndexInformer {
-	informer := cache.NewSharedIndexInformer(&cache.ListWatch{
-		ListWithContextFunc:  func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return client.List(ctx, o) },
-		WatchFuncWithContext: client.Watch,
-	}, like, 0, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
+func newInformer[L runtime.Object](client component.ListWatcher[L], like runtime.Object, failed func()) cache.SharedIndexInformer {
+	informer := cache.NewSharedIndexInformer(component.ListFirst(client), like, 0, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
 	_ = informer.SetWatchErrorHandler(func(*cache.Reflector, error) { failed() }) // it fails only once it runs
 	return informer
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"slices"
 	"strconv"
@@ -127,7 +128,8 @@ func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 	}
 	if n.proxy, err = proxy.New(proxy.Config{
 		Kit: kit, Backend: backend, Mode: string(n.datapath.Proxy), View: n.view, Own: dnsAddrs, Reserved: n.reservedAddresses(), Ports: &n.hostPorts, Listeners: n.listForeignListeners,
-		Listen: n.listenForStrangers, Metrics: func(ctx context.Context) (net.Listener, error) { return n.listenForStrangers(ctx, proxy.MetricsPort) },
+		LinkedRanges: func() ([]netip.Prefix, <-chan struct{}) { return n.router.WatchRanges() }, // a worker makes its router later
+		Listen:       n.listenForStrangers, Metrics: func(ctx context.Context) (net.Listener, error) { return n.listenForStrangers(ctx, proxy.MetricsPort) },
 	}); err != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 
 	"k8s.io/apiextensions-apiserver/pkg/apihelpers"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -16,6 +15,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"skein.dev/skein/api/component"
 	"skein.dev/skein/ingress/gateway"
 )
 
@@ -81,18 +81,9 @@ func locateResource(name string) schema.GroupVersionResource {
 	return schema.GroupVersion(gatewayv1.GroupVersion).WithResource(name)
 }
 
-// listsFirst has an informer begin with a list, which the peer answers without a quorum, too.
-type listsFirst struct{ *cache.ListWatch }
-
-// IsWatchListSemanticsUnSupported is what the reflector asks.
-func (listsFirst) IsWatchListSemanticsUnSupported() bool { return true }
-
 func (k *gatewayKinds) newInformer(resource schema.GroupVersionResource, empty gateway.Object) (cache.SharedIndexInformer, error) {
 	client := k.client.Resource(resource)
-	informer := cache.NewSharedIndexInformer(listsFirst{&cache.ListWatch{
-		ListWithContextFunc:  func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return client.List(ctx, o) },
-		WatchFuncWithContext: client.Watch,
-	}}, &unstructured.Unstructured{}, 0, nil)
+	informer := cache.NewSharedIndexInformer(component.ListFirst(client), &unstructured.Unstructured{}, 0, nil)
 	if err := informer.SetTransform(func(obj any) (any, error) { return convertObject(obj, empty), nil }); err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -23,8 +24,9 @@ import (
 // syncLoop is the state of a running Proxy. Only the goroutine of Run uses it.
 type syncLoop struct {
 	*Proxy
-	peerState render.Place
-	claims    render.Claims
+	peerState    render.Place
+	linkedRanges []netip.Prefix
+	claims       render.Claims
 	// written has the services that were written to the kernel.
 	written map[lb.Front]lb.Service
 	// refused has the fronts that the kernel refused; they are tried again.
@@ -54,10 +56,7 @@ func newSyncLoop(p *Proxy) *syncLoop {
 // syncOnce syncs what has changed and returns when to be called again without an
 // event; 0: never.
 func (l *syncLoop) syncOnce(ctx context.Context) time.Duration {
-	if place := l.readPeerState(); !samePeerState(place, l.peerState) {
-		place.Reserved.Listening, l.peerState = l.peerState.Reserved.Listening, place
-		l.markAllDirty()
-	}
+	l.setPeerState(l.readPeerState())
 	l.compareListeners()
 	if verified := l.cfg.Kit.ReplicaVerified == nil || l.cfg.Kit.ReplicaVerified(); verified && !l.replicaVerified {
 		l.replicaVerified, l.fullSync = true, true
@@ -127,7 +126,7 @@ func (l *syncLoop) chooseNextSync(failed bool) time.Duration {
 func (l *syncLoop) readPeerState() render.Place {
 	at := render.Place{Peer: l.cfg.Kit.Peer, Own: l.cfg.Own, Dead: map[member.Name]bool{}, Reserved: l.cfg.Reserved}
 	at.Reserved.Machines, at.Reserved.VIP = map[netip.Addr]bool{}, l.readVIP().Front.Addr
-	at.Reserved.Ranges = slices.Concat(at.Reserved.Ranges, l.serviceRanges())
+	at.Reserved.Ranges = slices.Concat(at.Reserved.Ranges, l.serviceRanges(), l.linkedRanges)
 	if node, err := l.speaker.Nodes.Get(string(at.Peer)); err == nil {
 		at.Zone = node.Labels[corev1.LabelTopologyZone]
 	}
@@ -163,9 +162,32 @@ func (l *syncLoop) serviceRanges() []netip.Prefix {
 	return out
 }
 
-func samePeerState(a, b render.Place) bool {
-	return a.Peer == b.Peer && a.Zone == b.Zone && maps.Equal(a.Dead, b.Dead) && maps.Equal(a.Reserved.Machines, b.Reserved.Machines) &&
-		slices.Equal(a.Reserved.Ranges, b.Reserved.Ranges) && a.Reserved.VIP == b.Reserved.VIP
+// setPeerState has those services synced again that the difference to the former state concerns.
+func (l *syncLoop) setPeerState(now render.Place) {
+	was := l.peerState
+	now.Reserved.Listening = was.Reserved.Listening
+	if l.peerState = now; was.Peer != now.Peer || was.Zone != now.Zone {
+		l.markAllDirty()
+		return
+	}
+	if !maps.Equal(was.Reserved.Machines, now.Reserved.Machines) || !slices.Equal(was.Reserved.Ranges, now.Reserved.Ranges) || was.Reserved.VIP != now.Reserved.VIP {
+		for key := range l.ports.named {
+			l.dirty.Add(key)
+		}
+		l.dirty.Add(hostPortsKey)
+	}
+	if maps.Equal(was.Dead, now.Dead) {
+		return
+	}
+	l.dirty.Add(hostPortsKey)
+	hasChanged := func(e discoveryv1.Endpoint) bool {
+		return e.NodeName != nil && was.Dead[member.Name(*e.NodeName)] != now.Dead[member.Name(*e.NodeName)]
+	}
+	for _, obj := range l.slices.List() { // an index by node would cost more with each change of a slice
+		if s, ok := obj.(*discoveryv1.EndpointSlice); ok && slices.ContainsFunc(s.Endpoints, hasChanged) {
+			l.markDirty(component.ServiceKey(s))
+		}
+	}
 }
 
 // markAllDirty has every service synced again.

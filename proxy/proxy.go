@@ -67,6 +67,9 @@ type Config struct {
 	// Reserved are the mesh's own addresses and ports, which no front of users
 	// may take. Machines is filled from View.
 	Reserved render.Reserved
+	// LinkedRanges returns the pod ranges of linked meshes, which are reserved too, and a channel that
+	// is closed when they may have changed. Nil: there are none.
+	LinkedRanges func() ([]netip.Prefix, <-chan struct{})
 	// Listeners returns the ports on which programs of this machine listen for others.
 	Listeners func() map[lb.Port]bool
 	// Listen opens the ports of services' health checks and the proxy's own, by
@@ -214,7 +217,10 @@ func (p *Proxy) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		var members <-chan struct{}
+		var members, links <-chan struct{}
+		if p.cfg.LinkedRanges != nil {
+			l.linkedRanges, links = p.cfg.LinkedRanges()
+		}
 		if p.cfg.View != nil {
 			members = p.cfg.View.Changed()
 		}
@@ -229,6 +235,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 			return nil
 		case <-p.dirty.Wake():
 		case <-members:
+		case <-links:
 		case <-ports:
 			p.dirty.Add(hostPortsKey)
 		case <-lost:

@@ -75,6 +75,8 @@ type Addition struct {
 	// Name is what that mesh is called in the cluster set.
 	Name  string `json:"name"`
 	Token string `json:"token"`
+	// Pods bounds that mesh's ranges. The token names them, and its maker could have any address routed to him.
+	Pods []netip.Prefix `json:"pods"`
 	// Users is as in an [Invitation].
 	Users bool `json:"users,omitempty"`
 }

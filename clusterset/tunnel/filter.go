@@ -96,13 +96,9 @@ func (f *filter) admitsPacket(p packet, ranges []netip.Prefix) bool {
 	if f.isExported(near) || p.continuesTCP() {
 		return true
 	}
-	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	// A reply does not renew the flow: it would stay open for the next pod with this address.
 	used, known := f.flows[flow{near, from}]
-	if !known || now.Sub(used) > flowTimeout {
-		return false
-	}
-	f.flows[flow{near, from}] = now
-	return true
+	return known && time.Since(used) <= flowTimeout
 }

@@ -122,7 +122,11 @@ func TestALinkedMeshReachesOnlyWhatIsExportedAndReplies(t *testing.T) {
 				t.Errorf("a packet %s: passes %v, want %v", row.what, got, row.passes)
 			}
 		}
-		time.Sleep(flowTimeout + time.Second)
+		time.Sleep(flowTimeout - time.Second)
+		if other.sent <- makePacket(protoUDP, "10.2.0.5:53", "10.1.1.6:4000", 0); !inner.hasReceived() {
+			t.Error("a late reply does not pass")
+		}
+		time.Sleep(2 * time.Second)
 		if other.sent <- makePacket(protoUDP, "10.2.0.5:53", "10.1.1.6:4000", 0); inner.hasReceived() {
 			t.Error("a reply passes long after its question")
 		}

@@ -11,6 +11,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"skein.dev/skein/api/clusterset"
 )
 
 // Objects reads the config maps and secrets that a pod refers to. Both methods
@@ -176,11 +178,11 @@ func errorUnless(ok bool, err error) error {
 
 // ServiceVars returns the environment variables that describe services
 // ({NAME}_SERVICE_HOST and the older ones of Docker links). Headless services
-// have none.
+// have none, nor do imported ones: a linked mesh could make the environment too large for execve.
 func ServiceVars(services []*corev1.Service) map[string]string {
 	vars := map[string]string{}
 	for _, s := range services {
-		if s.Spec.ClusterIP == "" || s.Spec.ClusterIP == corev1.ClusterIPNone || len(s.Spec.Ports) == 0 {
+		if s.Spec.ClusterIP == "" || s.Spec.ClusterIP == corev1.ClusterIPNone || len(s.Spec.Ports) == 0 || clusterset.FindImport(s) != "" {
 			continue
 		}
 		name := envName(s.Name)

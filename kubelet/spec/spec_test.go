@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/kubelet/spec"
 )
 
@@ -192,6 +193,14 @@ func TestServersOnTheLoopbackAreNoneForPods(t *testing.T) {
 		if got := spec.OnlyLoopback(&runtimeapi.DNSConfig{Servers: strings.Fields(servers)}); got != want {
 			t.Errorf("%q: %v", servers, got)
 		}
+	}
+}
+
+func TestAnImportedServiceHasNoVariables(t *testing.T) {
+	s := &corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80}}}}
+	s.Name, s.Labels = clusterset.DeriveName("web"), map[string]string{"multicluster.kubernetes.io/service-name": "web"}
+	if got := spec.ServiceVars([]*corev1.Service{s}); len(got) > 0 {
+		t.Errorf("got %v", got)
 	}
 }
 

@@ -14,7 +14,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/cache"
@@ -101,19 +100,10 @@ func (o *Objects[T]) Run(ctx context.Context) error {
 	}
 }
 
-// listsFirst has a reflector begin with a list, which a peer answers without a quorum, too.
-type listsFirst struct{ *cache.ListWatch }
-
-// IsWatchListSemanticsUnSupported is what the reflector asks.
-func (listsFirst) IsWatchListSemanticsUnSupported() bool { return true }
-
 // watchObjects follows the objects until stop is called, which forgets them.
 func (o *Objects[T]) watchObjects(ctx context.Context) (stop func()) {
 	client := o.Access.Client.Resource(schema.GroupVersionResource{Group: Group, Version: "v1", Resource: o.Resource})
-	informer := cache.NewSharedIndexInformer(listsFirst{&cache.ListWatch{
-		ListWithContextFunc:  func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return client.List(ctx, o) },
-		WatchFuncWithContext: client.Watch,
-	}}, &unstructured.Unstructured{}, 0, nil)
+	informer := cache.NewSharedIndexInformer(component.ListFirst(client), &unstructured.Unstructured{}, 0, nil)
 	change := func(do func()) {
 		o.mu.Lock()
 		do()

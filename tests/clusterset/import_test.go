@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 // exportEcho returns a Service "echo" of the tools with that spec, and its export.
@@ -41,11 +42,15 @@ func TestThreeClustersShareAServiceAndADeployment(t *testing.T) {
 	north := &mesh{name: "north", dir: filepath.Join(filepath.Dir(east.dir), "north"), machines: []string{"p1"}}
 	t.Cleanup(func() { north.run(t, "lab", "down") })
 	north.run(t, "lab", "up", "--peers=1", "--number=2", "--ip-family", *family, "--images", filepath.Join(*build, "images"))
-	for _, m := range []*mesh{east, west} {
+	for number, m := range []*mesh{east, west} {
 		m.run(t, "lab", "connect", north.dir)
 		token := m.run(t, "link", "token", "north", "--pods", listPodRanges(2))
 		t.Cleanup(func() { m.run(t, "link", "remove", "north") })
-		if _, err := north.feed(token, "link", "add", m.name, "--token-file", "-"); err != nil {
+		add := []string{"link", "add", m.name, "--token-file", "-", "--pods"}
+		if _, err := north.feed(token, append(add, listPodRanges(7))...); err == nil || !strings.Contains(err.Error(), "would have") {
+			t.Fatalf("a token for other ranges than the administrator names: %v", err)
+		}
+		if _, err := north.feed(token, append(add, listPodRanges(number))...); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -63,4 +68,32 @@ func TestThreeClustersShareAServiceAndADeployment(t *testing.T) {
 	north.run(t, "lab", "kill", "p1")
 	expectPods(t, ns, map[*mesh]int{east: 3, west: 3})
 	west.expect(t, "[6]", countAnswering...)
+}
+
+func TestNoServiceTakesTheAddressOfALinkedPod(t *testing.T) {
+	ns := makeNamespace(t)
+	east.apply(t, ns, exportedTools)
+	address := east.run(t, "get", "pod", "-n", ns, "p1", "-o=jsonpath={.status.podIP}")
+	west.apply(t, ns, `{apiVersion: v1, kind: Service, metadata: {name: thief}, spec: {selector: {app: tools}, externalIPs: ["`+address+`"], ports: [{port: 7, targetPort: 8}]}}`)
+	for _, machine := range west.machines {
+		west.expect(t, "secret", shell(ns, machine, "nc -w 2 thief 7 </dev/null")...)
+		west.expect(t, "ping", shell(ns, machine, "echo ping | nc -N -w 2 "+address+" 7")...)
+	}
+}
+
+func TestAClusterWithoutAQuorumKeepsItsEndpoints(t *testing.T) {
+	ns := makeNamespace(t)
+	east.apply(t, ns, exportedTools)
+	ask := shell(ns, "p1", "echo ping | nc -N -w 2 "+nameTools(east, ns, "p1")+" 7")
+	west.expect(t, "ping", ask...)
+	listSlices := []string{"get", "endpointslices", "-n", ns, "-l", "multicluster.kubernetes.io/source-cluster=east", "-o=jsonpath={.items[*].metadata.uid}"}
+	before := west.run(t, listSlices...)
+	t.Cleanup(func() { east.run(t, "lab", "up") })
+	east.run(t, "lab", "kill", "p2")
+	east.run(t, "lab", "kill", "p3")
+	time.Sleep(20 * time.Second) // nothing is to happen
+	if now := west.run(t, listSlices...); now != before || now == "" {
+		t.Errorf("the slices %q have become %q", before, now)
+	}
+	west.expect(t, "ping", ask...)
 }

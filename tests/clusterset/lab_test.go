@@ -98,7 +98,7 @@ func listPodRanges(number int) string {
 func linkLabs() error {
 	token, err := east.try("link", "token", "west", "--pods", listPodRanges(1), "--users")
 	if err == nil {
-		_, err = west.feed(token, "link", "add", "east", "--token-file", "-")
+		_, err = west.feed(token, "link", "add", "east", "--token-file", "-", "--pods", listPodRanges(0))
 	}
 	return err
 }
