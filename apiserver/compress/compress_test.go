@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"k8s.io/apiserver/pkg/endpoints/request"
 
@@ -28,6 +29,8 @@ func TestOnlyLargeListsAreCompressedAndNoByteChanges(t *testing.T) {
 		want          string
 	}{
 		{"list", "br, gzip", 1 << 20, "gzip"},
+		{"list", "gzip", 3<<20 + 17, "gzip"},
+		{"list", "", 3<<20 + 17, ""},
 		{"list", "gzip", 128<<10 + 1, "gzip"},
 		{"list", "gzip", 128 << 10, ""},
 		{"list", "gzip", 0, ""},
@@ -48,4 +51,30 @@ func TestOnlyLargeListsAreCompressedAndNoByteChanges(t *testing.T) {
 			t.Errorf("%+v: status %d, %d bytes, headers %v, %v", row, w.Code, len(got), w.Header(), err)
 		}
 	}
+}
+
+// goneClient takes so many bytes.
+type goneClient struct {
+	http.ResponseWriter
+
+	left int
+}
+
+func (c *goneClient) Write(b []byte) (int, error) {
+	if c.left -= len(b); c.left < 0 {
+		return 0, io.ErrClosedPipe
+	}
+	return len(b), nil
+}
+
+func TestAListEndsWithItsClientAndLeavesNoGoroutine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := httptest.NewRequestWithContext(request.WithRequestInfo(t.Context(), &request.RequestInfo{Verb: "list"}), http.MethodGet, "/", nil)
+		r.Header.Set("Accept-Encoding", "gzip")
+		compress.Lists(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if n, err := w.Write(make([]byte, 8<<20)); n > 1<<20 || err == nil {
+				t.Errorf("%d bytes were taken: %v", n, err)
+			}
+		})).ServeHTTP(&goneClient{httptest.NewRecorder(), 100}, r)
+	})
 }
