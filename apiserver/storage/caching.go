@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"sync"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -106,7 +107,7 @@ func (s *Storage) decodeEvent(ctx context.Context, c *coder, e *store.Event) (*d
 	if c.uncached {
 		return newDecodedEvent(ctx, c, e)
 	}
-	v, err := e.Shared(func(*store.Event) (any, error) { return &decodedEvents{byCoder: map[*coder]*decodedEvent{}}, nil })
+	v, err := e.Shared(func(*store.Event) (any, error) { return &decodedEvents{}, nil })
 	if err != nil {
 		return nil, err
 	}
@@ -117,10 +118,56 @@ func (s *Storage) decodeEvent(ctx context.Context, c *coder, e *store.Event) (*d
 		return got, nil
 	}
 	ch, err := newDecodedEvent(ctx, c, e)
-	if err == nil {
-		all.byCoder[c] = ch
+	if err != nil {
+		return nil, err
 	}
-	return ch, err
+	if all.byCoder == nil {
+		all.byCoder = map[*coder]*decodedEvent{}
+		s.recent.dropLater(cachedEvent{all, e.PrevKV})
+	}
+	all.byCoder[c] = ch
+	return ch, nil
+}
+
+// eventCacheTime bounds how long an event stays decoded and encoded. Watches want it at once; the history has it for
+// minutes, and would be ten times as large.
+const eventCacheTime = 3 * time.Second
+
+// recentEvents are those whose caches are filled. There is a timer only while it has any.
+type recentEvents struct {
+	mu     sync.Mutex // guards the field below
+	events []cachedEvent
+}
+
+type cachedEvent struct {
+	decoded  *decodedEvents
+	replaced *store.KeyValue // nil: the object is new
+}
+
+func (r *recentEvents) dropLater(e cachedEvent) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.events = append(r.events, e); len(r.events) == 1 {
+		time.AfterFunc(eventCacheTime, r.dropCaches)
+	}
+}
+
+func (r *recentEvents) dropCaches() {
+	r.mu.Lock()
+	events := r.events
+	r.events = nil
+	r.mu.Unlock()
+	for _, e := range events {
+		e.decoded.mu.Lock()
+		e.decoded.byCoder = nil
+		e.decoded.mu.Unlock()
+		if e.replaced == nil {
+			continue
+		}
+		if k := decodedObjectsOf(e.replaced); k != nil {
+			k.dropDecoded()
+		}
+	}
 }
 
 func newDecodedEvent(ctx context.Context, c *coder, e *store.Event) (*decodedEvent, error) {

@@ -42,7 +42,7 @@ func (s *Storage) GetList(ctx context.Context, key string, opts storage.ListOpti
 		return err
 	}
 	p := listPage{s: s, opts: opts, coder: s.coder.Load(), addLive: s.newLiveFieldOverlay()}
-	err = p.addItems(ctx, iterateKeys(view, prefix, from, opts.Recursive))
+	err = p.addItems(ctx, s.iterateCandidates(ctx, view, prefix, from, opts))
 	setItems(items, p.items) // after an error, too: the caller gets what could be read
 	if err != nil {
 		return err
@@ -289,9 +289,14 @@ func (s *Storage) Forget(view store.View) {
 
 // Any reports whether view holds an object of this resource. It decodes none.
 func (s *Storage) Any(view store.View) bool {
+	rev := int64(view.Revision())
+	if rev != 0 && s.emptyAt.Load() == rev { // admission asks a dozen times for each write
+		return false
+	}
 	for range view.Ascend(s.keyPrefix, s.keyPrefix) {
 		return true
 	}
+	s.emptyAt.Store(rev)
 	return false
 }
 

@@ -182,15 +182,11 @@ func (s *Storage) findNodes(ctx context.Context, e *store.Event, attrs storage.A
 		if kv == nil {
 			continue
 		}
-		obj, err := s.coder.Load().readShared(ctx, kv)
+		node, err := s.readNode(ctx, kv, attrs)
 		if err != nil {
 			return both, err
 		}
-		_, fields, err := attrs(obj)
-		if err != nil {
-			return both, err
-		}
-		nodes = append(nodes, fields[nodeField])
+		nodes = append(nodes, node)
 	}
 	return [2]string{nodes[0], nodes[len(nodes)-1]}, nil
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	goruntime "runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -22,17 +24,21 @@ import (
 	"skein.dev/skein/apiserver/storage"
 )
 
-// watchSelected watches all pods by a field selector. looked counts how often the fields of one are read.
-func (f *fixture) watchSelected(t *testing.T, selector, from string, looked *atomic.Int64) watch.Interface {
-	t.Helper()
-	w, err := f.Watch(t.Context(), "/pods/", kstorage.ListOptions{Recursive: true, ResourceVersion: from, Predicate: kstorage.SelectionPredicate{
+// selectPods selects among all pods by a field selector. looked counts how often the fields of one are read.
+func selectPods(selector, from string, looked *atomic.Int64) kstorage.ListOptions {
+	return kstorage.ListOptions{Recursive: true, ResourceVersion: from, Predicate: kstorage.SelectionPredicate{
 		Label: labels.Everything(), Field: fields.ParseSelectorOrDie(selector), AllowWatchBookmarks: true,
 		GetAttrs: func(obj runtime.Object) (labels.Set, fields.Set, error) {
 			looked.Add(1)
 			node := obj.(*example.Pod).Spec.NodeName
 			return nil, fields.Set{"spec.nodeName": node, "sameAsNode": node}, nil
 		},
-	}})
+	}}
+}
+
+func (f *fixture) watchSelected(t *testing.T, selector, from string, looked *atomic.Int64) watch.Interface {
+	t.Helper()
+	w, err := f.Watch(t.Context(), "/pods/", selectPods(selector, from, looked))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,4 +143,83 @@ func TestAWatchOfOneNodeEndsWithTheStore(t *testing.T) {
 	case <-time.After(suiteWait):
 		t.Error("it goes on")
 	}
+}
+
+// listSelected lists in pages of two, at exactly a revision unless that is "".
+func (f *fixture) listSelected(t *testing.T, selector, at string, looked *atomic.Int64) (all []string) {
+	t.Helper()
+	for o := selectPods(selector, at, looked); ; {
+		var page example.PodList
+		o.Predicate.Limit = 2
+		if err := f.GetList(t.Context(), "/pods/", o, &page); err != nil {
+			t.Fatal(err)
+		}
+		for _, p := range page.Items {
+			all = append(all, p.Name+"@"+p.ResourceVersion)
+		}
+		if o.ResourceVersion, o.Predicate.Continue = "", page.Continue; page.Continue == "" {
+			return all
+		}
+	}
+}
+
+func TestAListOfOneNodeHasWhatAnyOtherHasAtEachRevision(t *testing.T) {
+	f, looked := setup(t), &atomic.Int64{}
+	var revisions []string
+	for range 300 {
+		name := fmt.Sprint(rand.IntN(12))
+		if f.movePod(t.Context(), t, name, fmt.Sprint(rand.IntN(2))); rand.IntN(4) == 0 {
+			if err := f.Delete(t.Context(), "/pods/default/"+name, &example.Pod{}, nil, kstorage.ValidateAllObjectFunc, nil, kstorage.DeleteOptions{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		revisions = append(revisions, fmt.Sprint(f.increaseRV(t.Context(), t)))
+		at := revisions[max(0, len(revisions)-1-rand.IntN(9))]
+		if got, want := f.listSelected(t, "spec.nodeName=1", at, looked), f.listSelected(t, "sameAsNode=1", at, looked); !slices.Equal(got, want) {
+			t.Fatalf("at %s: %v, want %v", at, got, want)
+		}
+	}
+}
+
+func TestAListOfOneNodeCostsAsMuchAmongTenThousandPods(t *testing.T) {
+	for _, pods := range []int{10, 10000} {
+		f, looked := setup(t), &atomic.Int64{}
+		for i := range pods {
+			f.movePod(t.Context(), t, fmt.Sprint(i), fmt.Sprint(i))
+		}
+		f.listSelected(t, "spec.nodeName=1", "", &atomic.Int64{})
+		f.movePod(t.Context(), t, "new", "7")
+		if got := f.listSelected(t, "spec.nodeName=7", "", looked); len(got) != 2 || looked.Load() != 3 {
+			t.Errorf("of %d pods %d were looked at, and %v listed", pods, looked.Load(), got)
+		}
+	}
+}
+
+func TestTheHistoryKeepsNoFormerVersionDecoded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, looked := setup(t), &atomic.Int64{}
+		o := selectPods("sameAsNode=n1", fmt.Sprint(f.increaseRV(t.Context(), t)), looked)
+		var decoded []weak.Pointer[example.Pod]
+		attrs := o.Predicate.GetAttrs
+		o.Predicate.GetAttrs = func(obj runtime.Object) (labels.Set, fields.Set, error) {
+			decoded = append(decoded, weak.Make(obj.(*example.Pod)))
+			return attrs(obj)
+		}
+		w, err := f.Watch(t.Context(), "/pods/", o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range 10 {
+			f.movePod(t.Context(), t, "web", "n1")
+		}
+		want := drainEvents(w)
+		time.Sleep(10 * time.Second)
+		goruntime.GC()
+		if alive := slices.DeleteFunc(decoded, func(p weak.Pointer[example.Pod]) bool { return p.Value() == nil }); len(alive) != 1 {
+			t.Errorf("%d versions are in memory, want the newest", len(alive))
+		}
+		if got := drainEvents(f.watchSelected(t, "sameAsNode=n1", o.ResourceVersion, looked)); !slices.Equal(got, want) {
+			t.Errorf("a late watch gets %v, want %v", got, want)
+		}
+	})
 }

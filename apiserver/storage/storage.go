@@ -76,7 +76,10 @@ type Storage struct {
 	live              *Live
 	estimatesSize     atomic.Bool
 	compacted         atomic.Int64
+	emptyAt           atomic.Int64 // a revision that has no object
 	dispatcher        nodeDispatcher
+	byNode            nodeIndex
+	recent            recentEvents
 	log               *slog.Logger
 
 	// coder is replaced as a whole, never changed: decoded objects are

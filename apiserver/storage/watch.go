@@ -167,7 +167,7 @@ func (w *watcher) sendInitialState(ctx context.Context) error {
 	if w.initial == nil {
 		return nil
 	}
-	for e := range iterateKeys(w.initial, w.prefix, w.prefix, w.opts.Recursive) {
+	for e := range w.s.iterateCandidates(ctx, w.initial, w.prefix, w.prefix, w.opts) {
 		obj, err := w.s.readForWatch(ctx, w.coder, e)
 		if err != nil {
 			return err
