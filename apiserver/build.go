@@ -152,10 +152,7 @@ func (s *Server) buildServers() error {
 	if err != nil {
 		return err
 	}
-	if err := s.installKinds(kinds); err != nil {
-		return err
-	}
-	if err := s.fastPath.collectRoutes(kinds); err != nil {
+	if err := s.installKinds(kinds, &own.Config); err != nil {
 		return err
 	}
 	if err := s.buildAggregator(cfg, kinds); err != nil {
@@ -318,7 +315,7 @@ func chainedServerCodec(r schema.GroupResource) (runtime.Codec, runtime.GroupVer
 
 // installKinds serves the kinds, group by group. A kind that several versions or groups
 // have (events, scales) has one storage, under a path of each.
-func (s *Server) installKinds(g *genericapiserver.GenericAPIServer) error {
+func (s *Server) installKinds(g *genericapiserver.GenericAPIServer, c *genericapiserver.Config) error {
 	storages := map[schema.GroupVersion]map[string]rest.Storage{}
 	put := func(gv schema.GroupVersion, path string, st rest.Storage) {
 		if storages[gv] == nil {
@@ -348,11 +345,12 @@ func (s *Server) installKinds(g *genericapiserver.GenericAPIServer) error {
 		}
 		info.VersionedResourcesStorageMap[gv.Version] = paths
 	}
-	if core := groups[""]; core != nil {
+	core := groups[""]
+	if core != nil {
 		if err := g.InstallLegacyAPIGroup(genericapiserver.DefaultLegacyAPIPrefix, core); err != nil {
 			return fmt.Errorf("install the core group: %w", err)
 		}
-		core.StaticOpenAPISpec = nil // the library keeps it, and nobody reads it again
+		defer func() { core.StaticOpenAPISpec = nil }() // the library keeps it, and nobody reads it again
 		delete(groups, "")
 	}
 	// All at once: what field managers know of the types is built once for all.
@@ -363,6 +361,17 @@ func (s *Server) installKinds(g *genericapiserver.GenericAPIServer) error {
 	for _, info := range named {
 		info.StaticOpenAPISpec = nil
 	}
+	if err := s.installHandlers(g); err != nil {
+		return err
+	}
+	if err := s.fastPath.collectRoutes(g); err != nil || core == nil {
+		return err
+	}
+	return s.fastPath.replaceCreates(g, core, c)
+}
+
+// installHandlers serves the paths that are of no kind.
+func (s *Server) installHandlers(g *genericapiserver.GenericAPIServer) error {
 	if sealer := s.sealing.Sealer(); sealer != nil {
 		mountHandler(g, sealkey.Path, sealer)
 	}

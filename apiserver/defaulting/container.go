@@ -7,7 +7,9 @@ import (
 )
 
 func defaultContainer(c *corev1.Container) {
-	setDefault(&c.ImagePullPolicy, defaultPullPolicy(c.Image))
+	if c.ImagePullPolicy == "" { // each stored pod comes by here, and an image is slow to parse
+		c.ImagePullPolicy = defaultPullPolicy(c.Image)
+	}
 	setDefault(&c.TerminationMessagePath, corev1.TerminationMessagePathDefault)
 	setDefault(&c.TerminationMessagePolicy, corev1.TerminationMessageReadFile)
 	for i := range c.Ports {
