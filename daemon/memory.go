@@ -6,6 +6,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	runtimemetrics "runtime/metrics"
 	"strconv"
 	"strings"
 	"time"
@@ -18,37 +19,40 @@ import (
 // trimAfter is when a peer that has started is at rest.
 const trimAfter = 15 * time.Second
 
-// How much the heap may grow, in percent of what is alive, before it is
-// collected. At rest little is allocated, so collecting early costs nothing
-// and keeps a peer small; at work it would cost as much as the work.
+// How much the heap may grow, in percent of what is alive, before it is collected. At rest little is allocated, so
+// collecting early costs nothing and keeps a peer small. At work a small heap gets roomAtWork, or it would be
+// collected many times a second; a large one may double.
 const (
 	percentAtRest  = 40
 	percentStarted = 100
-	percentAtWork  = 200
+	roomAtWork     = 128 << 20
 )
 
-// Collections that follow each other so soon mean work, so late mean rest.
+// To allocate more bytes a second than workingRate is work; less than restingRate, for as long as resting, is rest.
 const (
-	working = 2 * time.Second
-	resting = 30 * time.Second
+	workingRate, restingRate = 8 << 20, 2 << 20
+	resting                  = 20 * time.Second
 )
 
-// heapPacer tells work from rest by how often the heap is collected.
+// heapPacer tells work from rest by how fast memory is allocated.
 type heapPacer struct{ atRest bool }
 
-// judgeCollection tells what a collection means that came so long after the one before:
-// the new percentage, 0 to leave it, and whether work has just ended, so that
-// what it took can be given back.
-func (p *heapPacer) judgeCollection(between time.Duration) (percent int, ended bool) {
-	switch {
-	case between < working && p.atRest:
-		p.atRest = false
-		return percentAtWork, false
-	case between >= resting && !p.atRest:
-		p.atRest = true
-		return percentAtRest, true
+// judgeInterval returns the percentage for a heap of which so many bytes are alive, after a time in which so many
+// were allocated; and whether work has just ended, so that what it took can be given back.
+func (p *heapPacer) judgeInterval(took time.Duration, allocated, alive uint64) (percent int, ended bool) {
+	rate := float64(allocated) / took.Seconds()
+	ended = !p.atRest && took >= resting && rate < restingRate
+	if p.atRest = ended || p.atRest && rate <= workingRate; p.atRest {
+		return percentAtRest, ended
 	}
-	return 0, false
+	return max(percentStarted, int(100*roomAtWork/max(alive, roomAtWork/4))), false
+}
+
+// readHeap returns how many bytes were ever allocated, and how many the last collection has found alive.
+func readHeap() (allocated, alive uint64) {
+	all := []runtimemetrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	runtimemetrics.Read(all)
+	return all[0].Value.Uint64(), all[1].Value.Uint64()
 }
 
 // keepHeapSmall keeps an idle peer small: it gives back to the system what starting
@@ -71,6 +75,7 @@ func keepHeapSmall(log *slog.Logger, rest func()) func(context.Context) error {
 		debug.SetGCPercent(percentAtRest)
 		defer debug.SetGCPercent(percentStarted)
 		for last := time.Now(); ; last = time.Now() {
+			before, _ := readHeap()
 			var lull <-chan time.Time // Go itself would collect only after two minutes
 			if !p.atRest {
 				lull = time.After(resting)
@@ -81,10 +86,9 @@ func keepHeapSmall(log *slog.Logger, rest func()) func(context.Context) error {
 			case <-nextCollection():
 			case <-lull:
 			}
-			percent, ended := p.judgeCollection(time.Since(last))
-			if percent != 0 {
-				debug.SetGCPercent(percent)
-			}
+			allocated, alive := readHeap()
+			percent, ended := p.judgeInterval(time.Since(last), allocated-before, alive)
+			debug.SetGCPercent(percent)
 			if ended {
 				rest()
 				releaseMemory(ctx, log)

@@ -17,19 +17,21 @@ func TestTheHeapGrowsAtWorkAndShrinksAtRest(t *testing.T) {
 		Ended   bool
 	}
 	for i, step := range []struct {
-		between time.Duration
-		want    said
+		between          time.Duration
+		allocated, alive uint64 // MiB
+		want             said
 	}{
-		{2 * time.Minute, said{}},                 // nothing happens
-		{10 * time.Second, said{}},                // a little happens
-		{time.Second, said{percentAtWork, false}}, // work begins
-		{100 * time.Millisecond, said{}},
-		{10 * time.Second, said{}},               // a lull is no rest
-		{time.Minute, said{percentAtRest, true}}, // the work has ended
-		{2 * time.Minute, said{}},
+		{2 * time.Minute, 1, 32, said{percentAtRest, false}},   // nothing happens
+		{10 * time.Second, 13, 32, said{percentAtRest, false}}, // a little happens
+		{time.Second, 13, 32, said{400, false}},                // work begins
+		{time.Second, 128, 64, said{200, false}},
+		{10 * time.Second, 1, 64, said{200, false}},   // a lull is no rest
+		{resting, 1000, 2000, said{100, false}},       // a large heap is seldom collected at work too
+		{resting, 1, 2000, said{percentAtRest, true}}, // the work has ended
+		{2 * time.Minute, 1, 2000, said{percentAtRest, false}},
 	} {
 		var got said
-		got.Percent, got.Ended = p.judgeCollection(step.between)
+		got.Percent, got.Ended = p.judgeInterval(step.between, step.allocated<<20, step.alive<<20)
 		if d := cmp.Diff(step.want, got); d != "" {
 			t.Errorf("step %d, %v after the last: (-want +got)\n%s", i, step.between, d)
 		}

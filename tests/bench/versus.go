@@ -97,7 +97,8 @@ func (v *versus) runRound(ctx context.Context) error {
 	}
 	if v.wantsAny("three") {
 		err := v.withLab(ctx, 3, func(ctx context.Context, l *lab) error {
-			t := &trial{versus: v, cluster: l}
+			t := &trial{versus: v, cluster: l, err: sleep.For(ctx, 15*time.Second)} // see runOnBoth
+			t.warmUp(ctx)
 			t.measureCreates(ctx, threePeers)
 			return t.err
 		})
@@ -111,21 +112,28 @@ func (v *versus) runRound(ctx context.Context) error {
 	return nil
 }
 
-// runOnBoth measures a new upstream cluster, and then a new mesh of one.
+// runOnBoth measures a new upstream cluster, and then a new mesh of one. That waits beside it: a daemon gives back
+// the memory of its start after 15 s, and sets its collector's pace only then.
 func (v *versus) runOnBoth(ctx context.Context, measure func(*trial, context.Context)) error {
 	run := func(ctx context.Context, c cluster) error {
 		_, isUpstream := c.(*upstream)
 		t := &trial{versus: v, cluster: c, isUpstream: isUpstream}
-		t.runLoad(ctx, "-kind", "create", "-workers", "16", "-limit", "2s") // to warm up
+		t.warmUp(ctx)
 		measure(t, ctx)
 		return t.err
 	}
-	if v.programs != "" {
-		if err := withUpstream(ctx, v.programs, run); err != nil {
-			return fmt.Errorf("upstream: %w", err)
+	return v.withLab(ctx, 1, func(ctx context.Context, l *lab) error {
+		if v.programs != "" {
+			if err := withUpstream(ctx, v.programs, run); err != nil {
+				return fmt.Errorf("upstream: %w", err)
+			}
 		}
-	}
-	return v.withLab(ctx, 1, func(ctx context.Context, l *lab) error { return run(ctx, l) })
+		return run(ctx, l)
+	})
+}
+
+func (t *trial) warmUp(ctx context.Context) {
+	t.runLoad(ctx, "-kind", "create", "-workers", "16", "-limit", "2s")
 }
 
 // runLoad returns nothing after an error. A figure with failed requests would be none.
