@@ -49,3 +49,15 @@ func (b *labelBits) mayHave(hashes labelHashes) bool {
 	}
 	return true
 }
+
+// labelMask is labelBits for one pod: most pods that a selector does not match are told without their object.
+type labelMask uint64
+
+func (hashes labelHashes) foldMask() (mask labelMask) {
+	for _, h := range hashes {
+		mask |= 1 << (h >> 26) // other bits than those by which its node has passed
+	}
+	return mask
+}
+
+func (m labelMask) mayHave(hashes labelHashes) bool { return hashes.foldMask()&^m == 0 }

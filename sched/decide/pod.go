@@ -53,6 +53,7 @@ type PodInfo struct {
 	ServiceGroups []string
 
 	labelHashes     labelHashes
+	labelMask       labelMask
 	claims          []string        // names of the pod's claims
 	domain          *topologyDomain // the one that is tried for the pod's gang
 	ports           []hostPort
@@ -81,6 +82,7 @@ func NewPodInfo(p *corev1.Pod) *PodInfo {
 		nodeSelector: internLabels(p.Spec.NodeSelector), requiredNodes: nodeaffinity.NewRequiredNodeAffinity(nil, p.Spec.Affinity),
 		PodGroup: PodGroupOf(p), StartBy: StartBy(p), labelHashes: hashLabels(p.Labels),
 	}
+	out.labelMask = out.labelHashes.foldMask()
 	out.labelHashes = append(out.labelHashes, hashLabel("", out.Group))
 	out.hasNodeAffinity = len(p.Spec.NodeSelector) > 0
 	if p.Spec.Priority != nil {
@@ -108,7 +110,9 @@ func NewPodInfo(p *corev1.Pod) *PodInfo {
 // RequestsOf returns what a pod takes of its node. During a resize that is the most of what it asks
 // for, what the kubelet has allocated and what its containers have.
 func RequestsOf(p *corev1.Pod) corev1.ResourceList {
-	return resourcehelper.PodRequests(p, resourcehelper.PodResourcesOptions{UseStatusResources: true, InPlacePodLevelResourcesVerticalScalingEnabled: true})
+	s := &p.Status // to go by it takes three times as long, and most that are decided on have none
+	hasStatus := len(s.ContainerStatuses)+len(s.InitContainerStatuses)+len(s.AllocatedResources) > 0 || s.Resources != nil
+	return resourcehelper.PodRequests(p, resourcehelper.PodResourcesOptions{UseStatusResources: hasStatus, InPlacePodLevelResourcesVerticalScalingEnabled: true})
 }
 
 // PodGroupOf returns the "namespace/name" of the pod's PodGroup, "" if it names none.

@@ -74,6 +74,9 @@ func (p *PodInfo) hasAffinityTerms() bool {
 }
 
 func (t *affinityTerm) matchesPod(s *Snapshot, p *PodInfo) bool {
+	if !p.labelMask.mayHave(t.demanded) {
+		return false
+	}
 	in := slices.Contains(t.namespaces, p.Object.Namespace) ||
 		(t.nsSelector != nil && t.nsSelector.Matches(s.namespaces[p.Object.Namespace]))
 	return in && t.selector.Matches(labels.Set(p.Object.Labels))

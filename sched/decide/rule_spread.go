@@ -121,8 +121,10 @@ func (c *spreadConstraint) countMatchingPods(n *Node, p *PodInfo) int {
 	}
 	pods := 0
 	for _, other := range n.pods {
-		o := other.Object
-		if o.Namespace == p.Object.Namespace && o.DeletionTimestamp == nil && c.selector.Matches(labels.Set(o.Labels)) {
+		if !other.labelMask.mayHave(c.demanded) {
+			continue
+		}
+		if o := other.Object; o.Namespace == p.Object.Namespace && o.DeletionTimestamp == nil && c.selector.Matches(labels.Set(o.Labels)) {
 			pods++
 		}
 	}

@@ -13,25 +13,26 @@ import (
 
 // Node is one node of a snapshot, immutable.
 type Node struct {
-	Name   string
-	Object *corev1.Node
-	Zone   string
-
-	hostname       string
-	labels         []internedLabel
+	// What each decision reads of each node lies together: it mostly waits for memory.
+	unschedulable  bool
+	taints         []corev1.Taint
+	nominated      []*PodInfo // pods that wait for their victims here
+	original       *Node      // set in a mutableCopy: the snapshot's own node
+	Zone           string
 	allocatable    Resources
 	used           Resources // its Pods is their number
 	usedForScoring Resources // with the minimum that each pod counts with
-	taints         []corev1.Taint
-	unschedulable  bool
-	images         map[string]int64 // bytes by name
-	pods           []*PodInfo
-	ports          []hostPort
-	groups         map[string]int // pods per group
-	podsWithTerms  int            // pods with inter-pod terms
-	nominated      []*PodInfo     // pods that wait for their victims here
-	original       *Node          // set in a mutableCopy: the snapshot's own node
-	labelBits      labelBits      // of its pods, and in a mutableCopy of some that are gone
+	labels         []internedLabel
+	Object         *corev1.Node
+	Name           string
+
+	hostname      string
+	images        map[string]int64 // bytes by name
+	pods          []*PodInfo
+	ports         []hostPort
+	groups        map[string]int // pods per group
+	podsWithTerms int            // pods with inter-pod terms
+	labelBits     labelBits      // of its pods, and in a mutableCopy of some that are gone
 }
 
 // findLabel returns one of the node's labels. Those that pods are spread by are at hand.
