@@ -38,15 +38,22 @@ func readCommands(t *testing.T, page string) (blocks []string) {
 	return blocks
 }
 
-// TestThePagesWorkOnAFreshDebian runs the first page, and before its last step, which takes all away, the others.
+func TestTheFirstPageWorksOnAFreshDebian(t *testing.T) { runPages(t) }
+
 func TestThePagesWorkOnAFreshDebian(t *testing.T) {
+	runPages(t, "network.md", "storage.md", "recovery.md", "logs.md", "keys.md", "security.md")
+}
+
+// runPages runs the first page, and before its last step, which takes all away, the others.
+func runPages(t *testing.T, others ...string) {
+	t.Helper()
 	from := release(t, "HEAD")
 	m := bootMachines(t, 1)[0]
 	m.receive("/root", from+"/skein-"+runtime.GOARCH+".airgap.tar")
 	m.receive("/root/examples/cis", "examples/cis/*")
 	first := readCommands(t, "start.md")
 	blocks := slices.Clone(first[:len(first)-1])
-	for _, page := range []string{"network.md", "recovery.md", "logs.md", "keys.md", "security.md"} {
+	for _, page := range others {
 		blocks = append(blocks, readCommands(t, page)...)
 	}
 	for _, block := range append(blocks, first[len(first)-1]) {
@@ -90,9 +97,11 @@ func TestAReleaseIsCheckedInstalledAndWatched(t *testing.T) {
 	m.await("skein logs version | grep -q " + runtime.GOARCH)
 	m.run("rm /etc/skein/manifests/*")
 
-	t.Log("guard and daemon are killed together")
-	m.run("cat /sys/fs/cgroup/pids/skein/guard/cgroup.procs /sys/fs/cgroup/pids/skein/daemon/cgroup.procs /sys/fs/cgroup/skein/guard/cgroup.procs /sys/fs/cgroup/skein/daemon/cgroup.procs 2>/dev/null | while read p; do kill -9 $p; done")
-	m.await("[ $(systemctl show -P NRestarts skein) = 1 ] && " + isHealthy)
+	for restarts, signal := range []string{"KILL", "STOP"} { // the second is for the unit's watchdog
+		t.Log("guard and daemon both get SIG" + signal)
+		m.run("cat /sys/fs/cgroup/pids/skein/guard/cgroup.procs /sys/fs/cgroup/pids/skein/daemon/cgroup.procs /sys/fs/cgroup/skein/guard/cgroup.procs /sys/fs/cgroup/skein/daemon/cgroup.procs 2>/dev/null | xargs sh -c 'kill -" + signal + ` "$@"' sh`)
+		m.await(fmt.Sprintf("[ $(systemctl show -P NRestarts skein) -gt %d ] && %s", restarts, isHealthy))
+	}
 
 	t.Log("a stop by hand is no failure, and a start by hand is watched")
 	m.run("skein stop")
@@ -114,6 +123,31 @@ func TestAReleaseIsCheckedInstalledAndWatched(t *testing.T) {
 
 	m.refuses("dpkg --remove skein", "this machine is a peer")
 	m.run(isWatched + "; skein reset --yes; dpkg --purge skein")
+}
+
+func TestThePlainFilesAreInstalledFromAURL(t *testing.T) {
+	from := release(t, "HEAD")
+	m := bootMachines(t, 1)[0]
+	m.receive("/srv", from+"/install.sh "+from+"/*.tar.gz $(command -v busybox)")
+	m.run("/srv/busybox httpd -p 127.0.0.1:8000 -h /srv >/dev/null 2>&1; cp /srv/install.sh .")
+	m.refuses("sh install.sh --plain http://127.0.0.1:8000/nowhere", "cannot get")
+	m.run("sh install.sh --plain http://127.0.0.1:8000; [ $(command -v skein) = /usr/local/bin/skein ]; skein up --detach")
+	m.await(isWatched)
+	m.reboot()
+	m.await(isHealthy)
+}
+
+// Debian's rpm stands in for that of the systems which the package is for.
+func TestTheRPMIsInstalledAndRemoved(t *testing.T) {
+	from := release(t, "HEAD")
+	m := bootMachines(t, 1)[0]
+	m.receive("/root", from+"/install.sh "+from+"/*.rpm")
+	host(t, `cp -Lrn --parents /usr/bin/rpm /usr/lib/rpm $(ldd /usr/bin/rpm | grep -o '/lib/[^ ]*') %s || true`, m.root)
+	m.run(`rm /etc/debian_version; printf '#!/bin/sh\nexec /usr/bin/rpm --force-debian "$@"\n' >/usr/local/bin/rpm; chmod +x /usr/local/bin/rpm`)
+	m.run("sh install.sh; systemctl is-enabled skein; skein up --detach")
+	m.await(isWatched)
+	m.refuses("rpm --erase skein", "this machine is a peer")
+	m.run("skein reset --yes; rpm --erase skein; [ ! -e /usr/bin/skein ]")
 }
 
 // A client asks a Service by its name, ten times a second, until the file stop is there.

@@ -18,7 +18,7 @@ mount -t proc proc proc
 mount --bind -o ro proc/sys/fs proc/sys/fs # systemd would raise the limits of the whole machine
 mount -t sysfs sysfs sys
 mount -t tmpfs -o mode=755 tmpfs dev
-cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty dev
+cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/loop* dev
 mount -t tmpfs -o mode=755 tmpfs sys/fs/cgroup
 echo "$cgroups" | while read -r dir type options; do
 	mkdir -p ".$dir"
