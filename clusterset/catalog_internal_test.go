@@ -159,6 +159,7 @@ func TestAShareIsTakenOverLateAndGivenBackWithCare(t *testing.T) {
 			{"elects a leader as this peer gets the role", catalog, false, time.Second, api.Share{Replicas: 4, Elsewhere: counts, Unsettled: true, Recheck: takeoverAfter - time.Second}},
 			{"may just have come back", catalog, true, 0, api.Share{Replicas: 4, Elsewhere: counts, Unsettled: true, Recheck: settleAfter - time.Second}},
 			{"is well", catalog, true, time.Hour, api.Share{Replicas: 4, Elsewhere: counts}},
+			{"withholds it", map[item]entry{{deploymentKind, keyOf(d)}: {Withheld: true}}, true, time.Hour, api.Share{Replicas: 4, Unsettled: true}},
 			{"has just gone", nil, false, 0, api.Share{Replicas: 4, Recheck: takeoverAfter}},
 			{"stays away", nil, false, time.Minute, api.Share{Replicas: 6}},
 			{"is back", catalog, true, 0, api.Share{Replicas: 4, Elsewhere: counts, Unsettled: true, Recheck: settleAfter}},

@@ -124,6 +124,10 @@ func (m *Importer) FindShare(d *appsv1.Deployment) (share api.Share, known bool)
 			}
 			continue
 		}
+		if slices.Contains(v.withholding, name) { // it runs its share, of which nothing is known
+			share.Unsettled = true
+			continue
+		}
 		since, why := m.explainAbsence(d, name, v)
 		if left := takeoverAfter - time.Since(since); left > 0 {
 			if recheckIn(left); w != nil { // it may only elect a leader, or count pods of machines that it has lost
@@ -158,8 +162,6 @@ func (m *Importer) explainAbsence(d *appsv1.Deployment, name string, v view) (si
 		return time.Time{}, "is not linked to this one"
 	case slices.Contains(v.lost, name):
 		return r.lastCurrent, "is out of reach"
-	case slices.Contains(v.withholding, name):
-		return time.Time{}, "does not tell of it"
 	case !r.current:
 		return r.lastCurrent, "has no quorum"
 	}

@@ -139,9 +139,9 @@ func (m *Importer) viewItem(i item) (view, bool) {
 			return v, false
 		}
 		e, ok := r.entries[i]
-		if e.Withheld {
+		if e.Withheld && r.current {
 			v.withholding = append(v.withholding, name)
-		} else if ok {
+		} else if ok && !e.Withheld {
 			v.entries[name] = e
 		}
 		if r.entries == nil {

@@ -36,14 +36,13 @@ type remote struct {
 	lastCurrent time.Time
 	// returned is when current became true after the mesh had lost its shares, or else when this peer began to read it.
 	returned time.Time
+	// heldUntil ends the hold of holdLeavingCopies, however many streams come; zero while there is none.
+	heldUntil time.Time
 }
 
 // catalogGrace is how long a mesh that is reached may take to send its catalog: another of its peers may
 // have to. A new holder of the role waits as long for sessions.
 const catalogGrace = 5 * time.Second
-
-// maxCatalogTime bounds how long a catalog may take whose entries keep coming.
-const maxCatalogTime = time.Minute
 
 func newRemote(l link) *remote {
 	return &remote{link: l, lastCurrent: time.Now(), returned: time.Now(), trustedUntil: time.Now().Add(catalogGrace)}
@@ -131,7 +130,7 @@ func (m *Importer) followCatalog(ctx context.Context, r *remote) {
 	defer running.Wait()
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = stream.Close() })
-	incomplete := time.AfterFunc(maxCatalogTime, cancel)
+	incomplete := time.AfterFunc(time.Minute, cancel)
 	defer incomplete.Stop()
 	if err = tunnel.WriteMessage(stream, request{Catalog: true}); err == nil {
 		err = m.readCatalog(ctx, r, stream, func(current bool) {
@@ -199,7 +198,7 @@ func (m *Importer) readCatalog(ctx context.Context, r *remote, from io.Reader, c
 			delete(entries, e.item)
 		}
 		// The former catalog is believed while the next one comes. For the first one all links wait.
-		if !isLive && (r.settled || time.Since(r.lastCurrent) < maxCatalogTime) {
+		if !isLive && (r.settled || time.Since(r.lastCurrent) < 2*catalogGrace) {
 			r.trustedUntil = time.Now().Add(catalogGrace)
 		}
 		m.mu.Unlock()
@@ -257,9 +256,15 @@ func (m *Importer) holdLeavingCopies(r *remote, entries map[item]entry) *time.Ti
 			entries[i], held = entry{item: i, Withheld: true}, append(held, i)
 		}
 	}
-	return time.AfterFunc(maxHandover, func() {
+	if len(held) == 0 {
+		r.heldUntil = time.Time{}
+	} else if r.heldUntil.IsZero() {
+		r.heldUntil = time.Now().Add(maxHandover)
+	}
+	return time.AfterFunc(time.Until(r.heldUntil), func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
+		r.heldUntil = time.Time{}
 		for _, i := range held {
 			if entries[i].Withheld {
 				delete(entries, i)
