@@ -9,7 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/tools/cache"
 )
 
@@ -74,9 +73,23 @@ func ListSelecting(services cache.Indexer, pod *corev1.Pod) []*corev1.Service {
 // ListBudgets returns the PodDisruptionBudgets that select a pod, at the cost of [ListSelecting].
 func ListBudgets(budgets cache.Indexer, pod *corev1.Pod) []*policyv1.PodDisruptionBudget {
 	return slices.DeleteFunc(listByLabels[*policyv1.PodDisruptionBudget](budgets, pod), func(b *policyv1.PodDisruptionBudget) bool {
-		rest, err := metav1.LabelSelectorAsSelector(&metav1.LabelSelector{MatchExpressions: b.Spec.Selector.MatchExpressions})
-		return err != nil || !rest.Matches(labels.Set(pod.Labels))
+		return slices.ContainsFunc(b.Spec.Selector.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool { return !meetsRequirement(pod.Labels, r) })
 	})
+}
+
+// meetsRequirement spares the parsing of a selector, which validates it again: preemption asks for thousands of pods.
+func meetsRequirement(labels map[string]string, r metav1.LabelSelectorRequirement) bool {
+	switch value, has := labels[r.Key]; r.Operator {
+	case metav1.LabelSelectorOpIn:
+		return has && slices.Contains(r.Values, value)
+	case metav1.LabelSelectorOpNotIn:
+		return !has || !slices.Contains(r.Values, value)
+	case metav1.LabelSelectorOpExists:
+		return has
+	case metav1.LabelSelectorOpDoesNotExist:
+		return !has
+	}
+	return false
 }
 
 func listByLabels[T any](index cache.Indexer, pod *corev1.Pod) (all []T) {

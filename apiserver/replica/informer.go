@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -24,6 +25,7 @@ type Informer struct {
 	thin     *thinIndexer // nil: the index holds the objects
 	detector cache.MutationDetector
 	synced   syncSignal
+	skipped  atomic.Bool
 
 	mu        sync.Mutex // guards the fields below and orders notifications
 	handlers  []*handler
@@ -250,6 +252,9 @@ func (in *Informer) replaceAll(ctx context.Context, view store.View) {
 			there[key] = true
 			in.updateObjectLocked(ctx, key, obj)
 		}
+		if len(there) < view.Count(in.kind.Prefix, in.kind.Prefix) {
+			in.skipped.Store(true)
+		}
 	}
 	for _, key := range in.index.ListKeys() {
 		if !there[key] {
@@ -286,7 +291,11 @@ func (in *Informer) applyEvent(ctx context.Context, e *store.Event) {
 	}
 }
 
+// HasSkipped reports whether it has ever left out an object that could not be decoded.
+func (in *Informer) HasSkipped() bool { return in.skipped.Load() }
+
 func (in *Informer) logUnreadable(ctx context.Context, key string, err error) {
+	in.skipped.Store(true)
 	in.hub.log.ErrorContext(ctx, "object cannot be decoded, informers leave it out", "kind", in.kind.Name, "key", key, "err", err)
 }
 

@@ -74,11 +74,11 @@ func TestPodsAndServicesFindEachOtherWithAsMuchWorkAmongTenThousand(t *testing.T
 }
 
 func TestAPodFindsItsBudgetsWithAsMuchWorkAmongTenThousand(t *testing.T) {
-	exists := func(key string) []metav1.LabelSelectorRequirement {
-		return []metav1.LabelSelectorRequirement{{Key: key, Operator: metav1.LabelSelectorOpExists}}
-	}
 	for _, size := range []int{10, 10000} {
-		selectors := map[string]*metav1.LabelSelector{"all": {}, "none": nil, "any-app": {MatchExpressions: exists("app")}, "any-tier": {MatchExpressions: exists("tier")}}
+		selectors := map[string]*metav1.LabelSelector{"all": {}, "none": nil}
+		for _, text := range []string{"app", "tier", "!app", "!tier", "app in (7,8)", "app in (8,9)", "app notin (7)", "tier notin (7)"} {
+			selectors[text], _ = metav1.ParseToLabelSelector(text)
+		}
 		for i := range size {
 			selectors[fmt.Sprint(i)] = &metav1.LabelSelector{MatchLabels: map[string]string{"app": fmt.Sprint(i)}}
 		}
@@ -93,7 +93,7 @@ func TestAPodFindsItsBudgetsWithAsMuchWorkAmongTenThousand(t *testing.T) {
 		for _, b := range component.ListBudgets(countingIndexer{budgets.GetIndexer(), &work}, pod) {
 			got = append(got, b.Name)
 		}
-		if slices.Sort(got); err != nil || work != 4 || !slices.Equal(got, []string{"7", "all", "any-app"}) {
+		if slices.Sort(got); err != nil || work != 10 || !slices.Equal(got, []string{"!tier", "7", "all", "app", "app in (7,8)", "tier notin (7)"}) {
 			t.Errorf("of %d budgets %d were read, and %v select the pod: %v", size, work, got, err)
 		}
 	}

@@ -48,11 +48,20 @@ func TestAPodKeepsItsClaimsUntilItsNodeIsDone(t *testing.T) {
 	}
 }
 
+type skippingInformer struct {
+	cache.SharedIndexInformer
+
+	skipped bool
+}
+
+func (in skippingInformer) HasSkipped() bool { return in.skipped }
+
 func TestPodsAreListedOnlyWhileTheInformerIsBehind(t *testing.T) {
 	for _, row := range []struct {
 		shown        string
 		pods, listed int
-	}{{"7", 10, 10}, {"7", 10000, 10}, {"6", 10000, 10000}} {
+		skipped      bool
+	}{{"7", 10, 10, false}, {"7", 10000, 10, false}, {"6", 10000, 10000, false}, {"7", 10000, 10000, true}} {
 		client, listed := fake.NewClientset(), 0
 		client.PrependReactor("list", "pods", func(a clienttesting.Action) (bool, runtime.Object, error) {
 			l := &corev1.PodList{Items: make([]corev1.Pod, min(row.pods-listed, int(a.(clienttesting.ListActionImpl).ListOptions.Limit)))}
@@ -61,7 +70,7 @@ func TestPodsAreListedOnlyWhileTheInformerIsBehind(t *testing.T) {
 			}
 			return true, l, nil
 		})
-		c := &Claims{kit: component.Kit{Client: client}, pods: cache.NewSharedIndexInformer(nil, nil, 0, cache.Indexers{})}
+		c := &Claims{kit: component.Kit{Client: client}, pods: skippingInformer{cache.NewSharedIndexInformer(nil, nil, 0, cache.Indexers{}), row.skipped}}
 		c.pods.GetStore().Bookmark(row.shown)
 		if used, err := c.isUsed(t.Context(), run.Key{Namespace: "shop", Name: "data"}); used || err != nil || listed != row.listed {
 			t.Errorf("%+v: %d were listed; used %v, %v", row, listed, used, err)
