@@ -101,6 +101,15 @@ func (l *listWriter) Write(b []byte) (written int, _ error) {
 	return written, l.err
 }
 
+// Flush implements http.Flusher, for the API servers of others that stream. What may be compressed waits all the same.
+func (l *listWriter) Flush() {
+	if !l.gzip {
+		l.sendPiece()
+		l.piece = l.takeBuffer()
+		_ = http.NewResponseController(l.ResponseWriter).Flush() // the next write fails too
+	}
+}
+
 func (l *listWriter) sendHeader() {
 	if l.started, l.gzip = true, l.gzip && l.piece.Len() > minCompressed; !l.gzip {
 		l.ResponseWriter.WriteHeader(l.status)

@@ -78,3 +78,13 @@ func TestAListEndsWithItsClientAndLeavesNoGoroutine(t *testing.T) {
 		})).ServeHTTP(&goneClient{httptest.NewRecorder(), 100}, r)
 	})
 }
+
+func TestWhatIsFlushedArrivesAtOnce(t *testing.T) {
+	client := httptest.NewRecorder()
+	compress.Lists(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, "first")
+		if err := http.NewResponseController(w).Flush(); err != nil || !client.Flushed || client.Body.String() != "first" {
+			t.Errorf("the client has %q: %v", client.Body, err)
+		}
+	})).ServeHTTP(client, httptest.NewRequestWithContext(request.WithRequestInfo(t.Context(), &request.RequestInfo{Verb: "list"}), http.MethodGet, "/", nil))
+}
