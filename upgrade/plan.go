@@ -175,7 +175,7 @@ func (s Step) checkBuild(b Build) *Refusal {
 	case st.Package != "":
 		return &Refusal{
 			s.Peer, fmt.Sprintf("its program %s belongs to the package %s", st.Path, st.Package),
-			"upgrade the package there, then `skein stop && skein start --detach`, one machine after the other",
+			"upgrade the package there, which restarts the peer, one machine after the other",
 		}
 	case st.FreeBytes < uint64(b.Bytes)+roomBeside:
 		return &Refusal{s.Peer, fmt.Sprintf("no room for the program: %d MB are free beside %s", st.FreeBytes>>20, st.Path), "make room there"}

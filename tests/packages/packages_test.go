@@ -216,12 +216,14 @@ func TestProvisionedMachinesJoinRebootAndUpgrade(t *testing.T) {
 	first.reboot() // the voter
 	second.await(isHealthy)
 	first.receive("/root/after", after+program)
-	t.Log(first.run("after" + program + " upgrade --soak 1s"))
-	want := first.run("after" + program + " --version")
-	for _, m := range all {
-		m.await(isHealthy + " && " + isWatched)
-		if got := m.run("skein --version"); got != want {
-			t.Errorf("%s has %s, want %s", m.name, got, want)
+	for _, step := range []struct{ flags, runs string }{{"--dry-run", "."}, {"--soak 1s", "after"}, {"--soak 1s --back", "."}} {
+		t.Log(first.run("after" + program + " upgrade " + step.flags))
+		want := first.run(step.runs + program + " --version")
+		for _, m := range all {
+			m.await(isHealthy + " && " + isWatched)
+			if got := m.run("skein --version"); got != want {
+				t.Errorf("after upgrade %s: %s has %s, want %s", step.flags, m.name, got, want)
+			}
 		}
 	}
 }
