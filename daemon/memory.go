@@ -20,8 +20,8 @@ import (
 const trimAfter = 15 * time.Second
 
 // How much the heap may grow, in percent of what is alive, before it is collected. At rest little is allocated, so
-// collecting early costs nothing and keeps a peer small. At work a small heap gets roomAtWork, or it would be
-// collected many times a second; a large one may double.
+// collecting early costs nothing and keeps a peer small. At work a large heap may double, and a small one
+// treble, by roomAtWork at most. With more, what stays would be strewn over pages that cannot be given back.
 const (
 	percentAtRest  = 40
 	percentStarted = 100
@@ -45,7 +45,7 @@ func (p *heapPacer) judgeInterval(took time.Duration, allocated, alive uint64) (
 	if p.atRest = ended || p.atRest && rate <= workingRate; p.atRest {
 		return percentAtRest, ended
 	}
-	return max(percentStarted, int(100*roomAtWork/max(alive, roomAtWork/4))), false
+	return max(percentStarted, int(100*roomAtWork/max(alive, roomAtWork/2))), false
 }
 
 // readHeap returns how many bytes were ever allocated, and how many the last collection has found alive.

@@ -23,8 +23,8 @@ func TestTheHeapGrowsAtWorkAndShrinksAtRest(t *testing.T) {
 	}{
 		{2 * time.Minute, 1, 32, said{percentAtRest, false}},   // nothing happens
 		{10 * time.Second, 13, 32, said{percentAtRest, false}}, // a little happens
-		{time.Second, 13, 32, said{400, false}},                // work begins
-		{time.Second, 128, 64, said{200, false}},
+		{time.Second, 13, 32, said{200, false}},                // work begins
+		{time.Second, 128, 80, said{160, false}},
 		{10 * time.Second, 1, 64, said{200, false}},   // a lull is no rest
 		{resting, 1000, 2000, said{100, false}},       // a large heap is seldom collected at work too
 		{resting, 1, 2000, said{percentAtRest, true}}, // the work has ended
