@@ -21,7 +21,7 @@ func withLargeStack(h http.Handler) http.Handler {
 // clearing it costs a hundredth of what it saves.
 //
 //go:noinline
-func growStack(n int) byte {
+func growStack(n int) byte { //nolint:unparam // without a result the frame would be optimized away
 	var room [stackRoom]byte
 	room[n%stackRoom] = 1
 	return room[(n+1)%stackRoom]

@@ -294,19 +294,24 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 		w.k.status.Forget(pod.UID)
 		return time.Time{}, true
 	}
+	w.reportPlan(pod, &plan, gone, now)
+	next = earlierTime(plan.WakeAt, w.refreshVolumes(ctx, pod, plan, now))
+	if in.HoldSandbox != "" { // nothing reports that the replica has been verified
+		next = earlierTime(next, now.Add(time.Second))
+	}
+	return earlierTime(next, w.pendingRetry(now)), false
+}
+
+// reportPlan reports the plan's status, or has the plan wake the worker when that is due.
+func (w *podWorker) reportPlan(pod *corev1.Pod, plan *lifecycle.Plan, gone bool, now time.Time) {
 	w.reportBackOff(&plan.Status)
 	if until := w.holdStartingStatus(&plan.Status); now.Before(until) {
 		plan.HoldStatusUntil, plan.WakeAt = until, earlierTime(plan.WakeAt, until)
 	}
 	if !gone && !w.orphan && !now.Before(plan.HoldStatusUntil) {
 		w.setDeviceHealth(pod, &plan.Status)
-		w.reportStatus(pod, &plan)
+		w.reportStatus(pod, plan)
 	}
-	next = earlierTime(plan.WakeAt, w.refreshVolumes(ctx, pod, plan, now))
-	if in.HoldSandbox != "" { // nothing reports that the replica has been verified
-		next = earlierTime(next, now.Add(time.Second))
-	}
-	return earlierTime(next, w.pendingRetry(now)), false
 }
 
 // startingHold is for how long the steps of a pod's first start are not reported.
