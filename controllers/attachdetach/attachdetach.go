@@ -115,7 +115,7 @@ func needsVolume(p *corev1.Pod) bool {
 
 // nodesWithClaims returns the nodes whose pods have claims.
 func (c *Controller) nodesWithClaims(any) []run.Key {
-	names := c.pods.GetIndexer().ListIndexFuncValues(nodeIndex)
+	names := run.ListIndexValues(c.pods, nodeIndex)
 	keys := make([]run.Key, len(names))
 	for i, name := range names {
 		keys[i].Name = name

@@ -1,6 +1,7 @@
 package attachdetach_test
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -86,5 +87,23 @@ func TestAPodIsToldOfAnAttacherThatSaysNothing(t *testing.T) {
 		if err != nil || len(recorder.Events) != wantEvents || (after > 0) != (wantEvents == 0) {
 			t.Errorf("after %v: %d events, want %d; again after %v; error %v", age, len(recorder.Events), wantEvents, after, err)
 		}
+	}
+}
+
+// Whether a volume is attached at all is its driver's choice.
+func TestADriverThatChangesWakesTheNodesWithClaims(t *testing.T) {
+	factory := informers.NewSharedInformerFactory(fake.NewClientset(), 0)
+	c, err := attachdetach.New(component.Kit{Informers: factory}, attachdetach.Options{})
+	pod := &corev1.Pod{Spec: corev1.PodSpec{NodeName: "n", Volumes: []corev1.Volume{{
+		VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}},
+	}}}}
+	if err = errors.Join(err, factory.Core().V1().Pods().Informer().GetStore().Add(pod)); err != nil {
+		t.Fatal(err)
+	}
+	drivers := slices.IndexFunc(c.Reads, func(s run.Source) bool {
+		return s.Informer.GetStore() == factory.Storage().V1().CSIDrivers().Informer().GetStore()
+	})
+	if got := c.Reads[drivers].Keys(nil); !slices.Equal(got, []run.Key{{Name: "n"}}) {
+		t.Errorf("woken: %v", got)
 	}
 }

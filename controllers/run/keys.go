@@ -124,6 +124,11 @@ func ByIndex(inf cache.SharedIndexInformer, name, value string) []any {
 	return got
 }
 
+// ListIndexValues returns the values that objects have in the named index.
+func ListIndexValues(inf cache.SharedIndexInformer, name string) []string {
+	return inf.GetIndexer().ListIndexFuncValues(valueIndex + "/" + name)
+}
+
 // KeysByIndex returns the keys of the objects that [ByIndex] does.
 func KeysByIndex(inf cache.SharedIndexInformer, name, value string) (keys []Key) {
 	for _, obj := range ByIndex(inf, name, value) {
