@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/cache"
 
+	"skein.dev/skein/api/store"
 	"skein.dev/skein/apiserver/servertest"
 )
 
@@ -159,4 +160,20 @@ func TestThinKindsAreReadWhenTheyAreAskedForAndForgottenAtRest(t *testing.T) {
 		t.Fatal(err)
 	}
 	servertest.Eventually(t, "the secret is gone", func() bool { return len(in.GetStore().ListKeys()) == 0 })
+}
+
+// The protection of claims asks it, through client-go's wrappers.
+func TestAnInformerTellsThatItHasSkippedAnObject(t *testing.T) {
+	f := servertest.Start(t)
+	factory := f.Informers(f.Admin)
+	index, ok := factory.Core().V1().Pods().Informer().GetIndexer().(interface{ HasSkipped() bool })
+	factory.Start(t.Context().Done())
+	t.Cleanup(factory.Shutdown)
+	if factory.WaitForCacheSync(t.Context().Done()); !ok || index.HasSkipped() {
+		t.Fatal("it does not tell, or has skipped one already")
+	}
+	if _, err := f.Store.Propose(t.Context(), store.Txn{Ops: []store.Op{{Key: "/registry/core/pods/default/bad", Value: []byte("?")}}}); err != nil {
+		t.Fatal(err)
+	}
+	servertest.Eventually(t, "it has skipped one", index.HasSkipped)
 }

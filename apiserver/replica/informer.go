@@ -65,6 +65,10 @@ type indexer struct {
 // LastStoreSyncResourceVersion implements cache.Store.
 func (i indexer) LastStoreSyncResourceVersion() string { return i.in.LastSyncResourceVersion() }
 
+// HasSkipped reports whether the informer has ever left out an object that could not be decoded. It is the
+// indexer's because client-go wraps informers.
+func (i indexer) HasSkipped() bool { return i.in.skipped.Load() }
+
 // errStopped and errStarted are what comes too late.
 var (
 	errStopped = errors.New("the informer has stopped")
@@ -290,9 +294,6 @@ func (in *Informer) applyEvent(ctx context.Context, e *store.Event) {
 		in.updateObjectLocked(ctx, key, obj)
 	}
 }
-
-// HasSkipped reports whether it has ever left out an object that could not be decoded.
-func (in *Informer) HasSkipped() bool { return in.skipped.Load() }
 
 func (in *Informer) logUnreadable(ctx context.Context, key string, err error) {
 	in.skipped.Store(true)

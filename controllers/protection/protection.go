@@ -178,7 +178,7 @@ func (c *Claims) isUsed(ctx context.Context, key run.Key) (bool, error) {
 	options, listed := metav1.ListOptions{Limit: 10}, uint64(math.MaxUint64)
 	for {
 		isCurrent := run.StoreRevision(c.pods) >= listed // before its pods are read
-		if in, ok := c.pods.(interface{ HasSkipped() bool }); ok && in.HasSkipped() {
+		if in, ok := c.pods.GetIndexer().(interface{ HasSkipped() bool }); ok && in.HasSkipped() {
 			isCurrent = false // a pod that cannot be read fails the list, and keeps the claim
 		}
 		used := slices.ContainsFunc(run.ByIndex(c.pods, claimIndex, key.String()), func(o any) bool {

@@ -54,7 +54,17 @@ type skippingInformer struct {
 	skipped bool
 }
 
-func (in skippingInformer) HasSkipped() bool { return in.skipped }
+type skippingIndexer struct {
+	cache.Indexer
+
+	skipped bool
+}
+
+func (in skippingInformer) GetIndexer() cache.Indexer {
+	return skippingIndexer{in.SharedIndexInformer.GetIndexer(), in.skipped}
+}
+
+func (x skippingIndexer) HasSkipped() bool { return x.skipped }
 
 func TestPodsAreListedOnlyWhileTheInformerIsBehind(t *testing.T) {
 	for _, row := range []struct {
