@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes/fake"
 
+	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/raftstore"
 	"skein.dev/skein/raftstore/storetest"
@@ -57,7 +58,9 @@ func TestAnEmptyReplicaIsNotTakenForTheTruth(t *testing.T) {
 					store: openBlankStore(t), replicaWasEmpty: blank,
 				}
 				core := p.informers.Core().V1()
-				core.Pods().Informer()
+				if err := component.IndexPodsByNode(core.Pods().Informer()); err != nil {
+					t.Fatal(err)
+				}
 				core.Nodes().Informer()
 				core.Services().Informer()
 				core.ConfigMaps().Informer()

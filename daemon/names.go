@@ -71,17 +71,15 @@ func (n *node) collectNames() (*names, error) {
 			ObjectMeta: stripMetadata(&s.ObjectMeta), AddressType: s.AddressType, Endpoints: s.Endpoints, Ports: s.Ports,
 		})
 	}
-	pods, err := core.Pods().Lister().List(labels.Everything())
+	pods, err := component.ListPodsOnNode(core.Pods().Informer(), string(n.record.Name))
 	if err != nil {
-		return nil, fmt.Errorf("list pods: %w", err)
+		return nil, err
 	}
 	for _, o := range pods {
-		if o.Spec.NodeName == string(n.record.Name) {
-			out.Pods = append(out.Pods, &corev1.Pod{
-				ObjectMeta: stripMetadata(&o.ObjectMeta), Spec: corev1.PodSpec{NodeName: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork},
-				Status: corev1.PodStatus{Phase: o.Status.Phase, PodIPs: o.Status.PodIPs},
-			})
-		}
+		out.Pods = append(out.Pods, &corev1.Pod{
+			ObjectMeta: stripMetadata(&o.ObjectMeta), Spec: corev1.PodSpec{NodeName: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork},
+			Status: corev1.PodStatus{Phase: o.Status.Phase, PodIPs: o.Status.PodIPs},
+		})
 	}
 	if c, err := core.ConfigMaps().Lister().ConfigMaps(dnsConfigNamespace).Get(dnsConfigMap); err == nil {
 		out.ConfigMaps = []*corev1.ConfigMap{{ObjectMeta: stripMetadata(&c.ObjectMeta), Data: c.Data}}

@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 
+	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/clusterset"
@@ -111,7 +112,10 @@ func (n *node) makeEngine() (err error) {
 // its access to the cluster from kits of its own.
 func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 	dnsAddrs := n.record.Settings.dnsAddresses()
-	var err error
+	err := component.IndexPodsByNode(n.informers.Core().V1().Pods().Informer()) // for fencing and the standby's names
+	if err != nil {
+		return err
+	}
 	if n.datapath, err = network.ChooseDatapath(n.ProxyMode); err != nil {
 		return err
 	}

@@ -108,16 +108,16 @@ func (f *podFencing) tellEnded(ctx context.Context) {
 }
 
 func (f *podFencing) checkPods(ctx context.Context) error {
-	all, err := f.informers.Core().V1().Pods().Lister().List(labels.Everything())
+	all, err := component.ListPodsOnNode(f.informers.Core().V1().Pods().Informer(), f.node)
 	if err != nil {
-		return fmt.Errorf("list pods: %w", err)
+		return err
 	}
 	f.forgetPods(all)
 	var report guard.WatchdogReport
 	asked := false
 	var errs []error
 	for _, p := range all {
-		if p.Spec.NodeName != f.node || p.Status.StartTime == nil || p.DeletionTimestamp != nil || p.Status.Phase != corev1.PodRunning {
+		if p.Status.StartTime == nil || p.DeletionTimestamp != nil || p.Status.Phase != corev1.PodRunning {
 			continue
 		}
 		fate, err := f.decideFate(p)

@@ -193,6 +193,9 @@ func (s *session) setPod(before, after any) {
 // addAssignedPod counts a pod on the node that it is bound to.
 func (s *session) addAssignedPod(was, p *corev1.Pod) {
 	if was != nil && was.Spec.NodeName == p.Spec.NodeName && sameScheduledPod(was, p) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.cluster.RefreshPod(p)
 		return
 	}
 	prepared := decide.NewPodInfo(p)

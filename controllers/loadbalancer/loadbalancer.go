@@ -9,8 +9,10 @@ package loadbalancer
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -52,7 +54,7 @@ type Controller struct {
 // whether the API serves AddressPools.
 func New(kit component.Kit, members member.View, withPools bool) (run.Controller, error) {
 	core, endpoints := kit.Informers.Core().V1(), kit.Informers.Discovery().V1().EndpointSlices().Informer()
-	if err := component.IndexSlices(endpoints); err != nil {
+	if err := errors.Join(component.IndexSlices(endpoints), run.IndexBy(core.Services().Informer(), balancerIndex, indexBalancer)); err != nil {
 		return run.Controller{}, err
 	}
 	ingresses, classes := kit.Informers.Networking().V1().Ingresses(), kit.Informers.Networking().V1().IngressClasses()
@@ -97,20 +99,30 @@ func (c *Controller) keysOfAll() []run.Key { return run.KeysOf(c.listServices())
 // keysOfSlice returns the service of an endpoint slice if its addresses depend on where its pods
 // run.
 func (c *Controller) keysOfSlice(obj any) []run.Key {
-	for _, svc := range c.listServices() {
-		if svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && component.ServiceKey(obj) == svc.Namespace+"/"+svc.Name {
-			return []run.Key{{Namespace: svc.Namespace, Name: svc.Name}}
-		}
+	namespace, name, _ := strings.Cut(component.ServiceKey(obj), "/")
+	svc, err := c.services.Services(namespace).Get(name)
+	if err != nil || svc.Spec.Type != corev1.ServiceTypeLoadBalancer || svc.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal {
+		return nil
+	}
+	return []run.Key{{Namespace: namespace, Name: name}}
+}
+
+// balancerIndex has under "" the Services of type LoadBalancer.
+const balancerIndex = "load-balancers"
+
+func indexBalancer(obj any) []string {
+	if svc, ok := obj.(*corev1.Service); ok && svc.Spec.Type == corev1.ServiceTypeLoadBalancer {
+		return []string{""}
 	}
 	return nil
 }
 
-func (c *Controller) listServices() []*corev1.Service {
-	all, err := c.services.List(labels.Everything())
-	if err != nil {
-		return nil // an informer's lister does not fail
+// listServices returns those of type LoadBalancer.
+func (c *Controller) listServices() (all []*corev1.Service) {
+	for _, obj := range run.ByIndex(c.kit.Informers.Core().V1().Services().Informer(), balancerIndex, "") {
+		all = append(all, obj.(*corev1.Service)) // no other is in the index
 	}
-	return slices.DeleteFunc(all, func(s *corev1.Service) bool { return s.Spec.Type != corev1.ServiceTypeLoadBalancer })
+	return all
 }
 
 func changesAddresses(before, after any) bool {

@@ -8,10 +8,11 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 	"k8s.io/client-go/tools/cache"
 
+	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/run"
 )
 
-const nodeIndex, labelIndex = "node", "label"
+const labelIndex = "label"
 
 // Index finds pods by node and by selector without looking at all of them. It is safe for concurrent use.
 type Index struct {
@@ -23,13 +24,7 @@ type Index struct {
 
 // NewIndex adds its indexes to the informer of pods, unless that has them.
 func NewIndex(informer cache.SharedIndexInformer) (*Index, error) {
-	err := run.IndexBy(informer, nodeIndex, func(obj any) []string {
-		if p, ok := obj.(*corev1.Pod); ok && p.Spec.NodeName != "" {
-			return []string{p.Spec.NodeName}
-		}
-		return nil
-	})
-	if err != nil {
+	if err := component.IndexPodsByNode(informer); err != nil {
 		return nil, err
 	}
 	return &Index{informer: informer, common: map[string]int{}}, run.IndexBy(informer, labelIndex, func(obj any) (all []string) {
@@ -46,7 +41,8 @@ func nameLabel(namespace, key, value string) string { return namespace + "/" + k
 
 // ListOnNode returns the pods that are bound to a node.
 func (x *Index) ListOnNode(node string) []*corev1.Pod {
-	return keepMatching(run.ByIndex(x.informer, nodeIndex, node), labels.Everything())
+	all, _ := component.ListPodsOnNode(x.informer, node) // NewIndex has made the index
+	return all
 }
 
 // ListSelected returns the pods of a namespace that a selector matches. It looks only at those that have one of the

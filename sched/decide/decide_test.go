@@ -208,3 +208,17 @@ func TestReplicasAreSpreadOverZonesThenNodes(t *testing.T) {
 		t.Errorf("per node %v, per zone %v", perNode, perZone)
 	}
 }
+
+func TestARefreshedPodIsCountedOnceAndEarlierSnapshotsStay(t *testing.T) {
+	c, first := decide.NewCluster(), pod("web", "web", "1")
+	c.SetNode(node("n", "z", "1"))
+	c.SetPod("n", decide.NewPodInfo(first))
+	before, later := c.Snapshot(), first.DeepCopy()
+	c.RefreshPod(later)
+	if got := c.Snapshot().Node("n").Pods(); len(got) != 1 || got[0].Object != later || before.Node("n").Pods()[0].Object != first {
+		t.Error("the new snapshot must have the later version, and the old one the first")
+	}
+	if c.RemovePod(first.UID); len(c.Snapshot().Node("n").Pods()) > 0 {
+		t.Error("it stays when it is removed")
+	}
+}

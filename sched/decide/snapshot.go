@@ -169,6 +169,19 @@ func (c *Cluster) SetPod(node string, p *PodInfo) {
 	c.groups.countPod(p, 1)
 }
 
+// RefreshPod replaces a counted pod by a later version that takes the same of its node. The informer has that in
+// memory anyway, and preemption goes by its start time.
+func (c *Cluster) RefreshPod(p *corev1.Pod) {
+	at, ok := c.placements[p.UID]
+	if !ok {
+		return
+	}
+	later, n := *at.pod, c.copyNodeForEdit(at.node)
+	later.Object, n.pods = p, slices.Clone(n.pods)
+	n.pods[slices.Index(n.pods, at.pod)] = &later
+	c.placements[p.UID] = placement{node: at.node, pod: &later}
+}
+
 // RemovePod stops counting a pod.
 func (c *Cluster) RemovePod(uid types.UID) {
 	at, ok := c.placements[uid]
