@@ -9,13 +9,14 @@ import (
 )
 
 // labProvider has one machine, the w1 of a lab that is a cloud. The peer that runs it is in namespaces of its own,
-// and reaches the lab through those of the test.
+// and reaches the lab through those of the test. As in a cloud, a machine that is listed comes up though the call
+// is cut off: a new mesh moves its controllers just then.
 const labProvider = `#!/bin/sh
 set -e
-there() { nsenter --target %[1]d --mount --net -- %[2]s lab --lab-dir %[3]s exec w1 -- %[2]s "$@"; }
+there() { setsid -fw nsenter --target %[1]d --mount --net -- %[2]s lab --lab-dir %[3]s exec w1 -- %[2]s "$@"; }
 case $1 in
 list) cat %[3]s/machines ;;
-create) echo "$3" >%[3]s/machines; there join "$SKEIN_JOIN_ADDRESS" --token-file - --config %[3]s/w1.yaml --name "$3" --detach ;;
+create) echo "$3" >%[3]s/machines; there join "$SKEIN_JOIN_ADDRESS" --token-file - --config %[3]s/w1.yaml --name "$3" --detach >%[3]s/join.log 2>&1 ;;
 delete) there reset --yes --data-dir %[3]s/w1; : >%[3]s/machines ;;
 esac
 `
