@@ -91,7 +91,7 @@ func TestAClusterWithoutAQuorumKeepsItsEndpoints(t *testing.T) {
 	t.Cleanup(func() { east.run(t, "lab", "up") })
 	east.run(t, "lab", "kill", "p2")
 	east.run(t, "lab", "kill", "p3")
-	time.Sleep(20 * time.Second) // nothing is to happen
+	time.Sleep(20 * time.Second) // past the grace of a catalog: no event tells that the slices stay
 	if now := west.run(t, listSlices...); now != before || now == "" {
 		t.Errorf("the slices %q have become %q", before, now)
 	}
