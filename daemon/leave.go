@@ -273,7 +273,7 @@ func (l *leaving) deleteObjects(ctx context.Context) error {
 	if err := l.peers.Delete(ctx, l.name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("delete peer: %w", err)
 	}
-	// Until now a worker's kubelet was let in, and may have registered its Node again.
+	// A peer that lags, and does not know of the leave, may have let the kubelet register its Node again.
 	return l.deleteNode(ctx)
 }
 

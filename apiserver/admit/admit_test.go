@@ -92,11 +92,12 @@ func (cluster) CatchUp(context.Context) error { return nil }
 
 // request is written by root, who may do everything, unless it names a user.
 type request struct {
-	user string
-	op   admission.Operation // "" is Create
-	obj  runtime.Object
-	old  runtime.Object
-	sub  string
+	user   string
+	groups []string            // of a node, beside that of all
+	op     admission.Operation // "" is Create
+	obj    runtime.Object
+	old    runtime.Object
+	sub    string
 }
 
 // admit runs the rules as the API server does: all that change the object, then
@@ -140,7 +141,7 @@ func (c cluster) admit(t *testing.T, r request, enabled ...string) error {
 		who.Name = "root"
 	}
 	if strings.HasPrefix(r.user, "system:node:") {
-		who.Groups = []string{user.NodesGroup}
+		who.Groups = append([]string{user.NodesGroup}, r.groups...)
 	}
 	if r.op == "" {
 		r.op = admission.Create

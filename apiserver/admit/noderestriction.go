@@ -1,6 +1,7 @@
 package admit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -41,7 +42,8 @@ func (c Config) nodeRestriction(ctx context.Context, a admission.Attributes) err
 		if err := restrictNode(node, a); err != nil {
 			return err
 		}
-		return c.restrictPodCIDRs(node, a)
+		peer, _ := c.Reader.Get(meshv1.SchemeGroupVersion.Group+"/peers", "", node).(*meshv1.Peer)
+		return cmp.Or(restrictRegistration(node, peer, a), restrictPodCIDRs(node, peer, a))
 	case "pods":
 		return c.restrictPod(ctx, node, a)
 	case "persistentvolumeclaims":
@@ -123,11 +125,20 @@ func restrictNode(node string, a admission.Attributes) error {
 	return nil
 }
 
+// restrictRegistration keeps a machine that leaves from making its Node again: that would stay, and keep the name
+// from the next machine. A worker's certificate is revoked only a moment after its Peer has gone.
+func restrictRegistration(node string, peer *meshv1.Peer, a admission.Attributes) error {
+	isWorker := slices.Contains(a.GetUserInfo().GetGroups(), peerid.WorkersGroup)
+	if a.GetOperation() == admission.Create && (peer == nil && isWorker || peer != nil && peer.Spec.Leaving) {
+		return newForbidden(a, "node %q is leaving the mesh", node)
+	}
+	return nil
+}
+
 // restrictPodCIDRs lets a machine name no ranges but those that the mesh has given it. A cloud's
 // controller leads each to the machine, and so do some network plugins.
-func (c Config) restrictPodCIDRs(node string, a admission.Attributes) error {
+func restrictPodCIDRs(node string, peer *meshv1.Peer, a admission.Attributes) error {
 	n, _ := a.GetObject().(*corev1.Node)
-	peer, _ := c.Reader.Get(meshv1.SchemeGroupVersion.Group+"/peers", "", node).(*meshv1.Peer)
 	if old, update := a.GetOldObject().(*corev1.Node); n == nil || peer == nil || update && old.Spec.PodCIDR != "" { // then they cannot change
 		return nil
 	}
