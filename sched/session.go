@@ -37,7 +37,8 @@ type session struct {
 	claimLocks keymutex.KeyMutex // by the key of a ResourceClaim, while it is written
 
 	config        atomic.Pointer[config.Config]
-	configRefused bool // the loop has told that it does not follow the newest one
+	configRefused bool           // the loop has told that it does not follow the newest one
+	batcher       decide.Batcher // the loop's own
 
 	mu      sync.Mutex // guards the fields below
 	queue   *queue
@@ -82,7 +83,7 @@ func (s *session) schedulePods(ctx context.Context) {
 		s.progress()
 		now := time.Now()
 		if now.Sub(reviewedAt) >= time.Second { // what no event announces
-			reviewedAt = now
+			reviewedAt, s.batcher = now, decide.Batcher{}
 			s.followConfig(ctx)
 			s.reviewDeadlines(now)
 			s.reviewGroups(ctx, now)
@@ -226,7 +227,7 @@ func (s *session) decidePod(pod *decide.PodInfo, snap *decide.Snapshot, cycle ui
 		if blocked != "" {
 			d = decide.Decision{Blocked: blocked, Nodes: snap.Len()}
 		} else {
-			d = decide.Pod(snap, pod, maphash.Comparable(s.scheduler.seed, cycle))
+			d = s.batcher.DecidePod(snap, pod, maphash.Comparable(s.scheduler.seed, cycle))
 		}
 		return nil
 	})

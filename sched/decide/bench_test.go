@@ -34,20 +34,25 @@ func pod(name, app, cpu string) *corev1.Pod {
 	return p
 }
 
-// BenchmarkDecide is the whole decide path, assumption and new snapshot included, for the replicas of 50 workloads
-// in turn. The names are those of the workloads of upstream's scheduler_perf.
+// BenchmarkDecide is the whole decide path, assumption and new snapshot included, for the replicas of 50 workloads,
+// so many of one in a row. The names are those of the workloads of upstream's scheduler_perf.
 func BenchmarkDecide(b *testing.B) {
+	spread := func(app string) podLine { return podLine{App: app, Spread: []string{"zone"}} }
 	for _, row := range []struct {
-		name        string
-		nodes, pods int
-		shape       func(app string) podLine
+		name                string
+		nodes, pods, inARow int
+		shape               func(app string) podLine
 	}{
-		{"SchedulingBasic", 1000, 5000, nil},
-		{"SchedulingBasic", 5000, 100000, nil},
-		{"TopologySpreading", 5000, 100000, func(app string) podLine { return podLine{App: app, Spread: []string{"zone"}} }},
-		{"SchedulingPodAntiAffinity", 5000, 100000, func(app string) podLine { return podLine{App: app, Away: []string{app + "/host"}} }},
+		{"SchedulingBasic", 1000, 5000, 1, nil},
+		{"SchedulingBasic", 1000, 5000, 100, nil},
+		{"SchedulingBasic", 5000, 100000, 1, nil},
+		{"SchedulingBasic", 5000, 100000, 100, nil},
+		{"TopologySpreading", 5000, 100000, 1, spread},
+		{"TopologySpreading", 5000, 100000, 100, spread},
+		{"SchedulingPodAntiAffinity", 5000, 100000, 1, func(app string) podLine { return podLine{App: app, Away: []string{app + "/host"}} }},
 	} {
-		b.Run(fmt.Sprintf("%s/%dNodes_%dPods", row.name, row.nodes, row.pods), func(b *testing.B) {
+		b.Run(fmt.Sprintf("%s/%dNodes_%dPods_%dInARow", row.name, row.nodes, row.pods, row.inARow), func(b *testing.B) {
+			var batcher decide.Batcher
 			c := decide.NewCluster()
 			for i := range row.nodes {
 				c.SetNode(node(fmt.Sprintf("node-%d", i), fmt.Sprintf("zone-%d", i%3), "32"))
@@ -56,14 +61,14 @@ func BenchmarkDecide(b *testing.B) {
 				c.SetPod(fmt.Sprintf("node-%d", i%row.nodes), decide.NewPodInfo(pod(fmt.Sprintf("old-%d", i), fmt.Sprintf("app-%d", i%50), "100m")))
 			}
 			for i := 0; b.Loop(); i++ {
-				name, app := fmt.Sprintf("new-%d", i), fmt.Sprintf("app-%d", i%50)
+				name, app := fmt.Sprintf("new-%d", i), fmt.Sprintf("app-%d", i/row.inARow%50)
 				object := pod(name, app, "10m")
 				if row.shape != nil {
 					shaped := row.shape(app).object(name)
 					object.Spec.Affinity, object.Spec.TopologySpreadConstraints = shaped.Spec.Affinity, shaped.Spec.TopologySpreadConstraints
 				}
 				p := decide.NewPodInfo(object)
-				d := decide.Pod(c.Snapshot(), p, uint64(i))
+				d := batcher.DecidePod(c.Snapshot(), p, uint64(i))
 				if d.Node == "" {
 					b.Fatal(d.Message())
 				}

@@ -45,6 +45,11 @@ func bestNode(s *Snapshot, p *PodInfo, nodes []*Node, seed uint64) *Node {
 	if len(nodes) == 1 {
 		return nodes[0]
 	}
+	return nodes[pickHighest(scoreNodes(s, p, nodes), seed)]
+}
+
+// scoreNodes returns the weighted sum of each node's scores.
+func scoreNodes(s *Snapshot, p *PodInfo, nodes []*Node) []int64 {
 	total := make([]int64, len(nodes))
 	scores := make([]int64, len(nodes))
 	for _, sc := range allScorers() {
@@ -59,6 +64,11 @@ func bestNode(s *Snapshot, p *PodInfo, nodes []*Node, seed uint64) *Node {
 			total[i] += sc.weight * m
 		}
 	}
+	return total
+}
+
+// pickHighest returns the index of the highest score; among equal ones seed decides.
+func pickHighest(total []int64, seed uint64) int {
 	top, ties := total[0], 0
 	for _, t := range total {
 		switch {
@@ -74,11 +84,11 @@ func bestNode(s *Snapshot, p *PodInfo, nodes []*Node, seed uint64) *Node {
 			continue
 		}
 		if pick == 0 {
-			return nodes[i]
+			return i
 		}
 		pick--
 	}
-	return nodes[0] // not reached: pick is below ties
+	return 0 // not reached: pick is below ties
 }
 
 // mixSeed spreads a seed's bits (splitmix64's finalizer), so that counting seeds
