@@ -84,6 +84,7 @@ type Server struct {
 	log        *slog.Logger
 	ingresses  networkinglisters.IngressLister
 	classes    networkinglisters.IngressClassLister
+	takers     ingressclass.Takers
 	speaker    component.Speaker
 	references *references // of the Gateway API; nil: that is not served
 	reader     feed.Reader // on references
@@ -137,11 +138,12 @@ func New(c Config) (*Server, error) {
 	c.setDefaults()
 	core, networking := c.Kit.Informers.Core().V1(), c.Kit.Informers.Networking().V1()
 	slices := c.Kit.Informers.Discovery().V1().EndpointSlices().Informer()
-	if err := component.IndexSlices(slices); err != nil {
+	takers, err := ingressclass.NewTakers(core.Services().Informer(), core.Pods().Informer())
+	if err := errors.Join(err, component.IndexSlices(slices)); err != nil {
 		return nil, err
 	}
 	s := &Server{
-		cfg: c, log: c.Kit.Log, ingresses: networking.Ingresses().Lister(), classes: networking.IngressClasses().Lister(),
+		cfg: c, log: c.Kit.Log, ingresses: networking.Ingresses().Lister(), classes: networking.IngressClasses().Lister(), takers: takers,
 		serviceSource: serviceSource{
 			services: core.Services().Lister(), slices: slices.GetIndexer(), pods: core.Pods().Lister(), policies: networking.NetworkPolicies().Lister(),
 			domain: strings.ToLower(cmp.Or(c.Domain, "cluster.local")),

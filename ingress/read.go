@@ -108,10 +108,7 @@ func (s *Server) tellOfIngresses(all []*networkingv1.Ingress, tables map[string]
 // givesWay reports whether a pod on this machine's own network wants to listen on one of our
 // ports, as other ingress controllers do: it could not while we have it.
 func (s *Server) givesWay() bool {
-	pods, _ := s.pods.List(labels.Everything()) // an informer's lister does not fail
-	return slices.ContainsFunc(pods, func(p *corev1.Pod) bool {
-		return p.Spec.NodeName == string(s.cfg.Kit.Peer) && ingressclass.TakesPorts(p)
-	})
+	return slices.ContainsFunc(s.takers.ListPods(), func(p *corev1.Pod) bool { return p.Spec.NodeName == string(s.cfg.Kit.Peer) })
 }
 
 // listTakenPorts returns who has our ports on machines. To Services of type LoadBalancer with the
@@ -123,20 +120,16 @@ func (s *Server) listTakenPorts() (out []string) {
 			return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Address == in.IP })
 		})
 	}
-	services, _ := s.services.List(labels.Everything()) // likewise
-	for _, svc := range services {
-		if ingressclass.TakesPorts(svc) && slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, ofMachine) {
+	for _, svc := range s.takers.ListServices() {
+		if slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, ofMachine) {
 			for _, port := range ingressclass.ListPorts(svc) {
 				out = append(out, fmt.Sprintf("port %d by service %s/%s", port, svc.Namespace, svc.Name))
 			}
 		}
 	}
-	pods, _ := s.pods.List(labels.Everything()) // likewise
-	for _, p := range pods {
-		if ingressclass.TakesPorts(p) {
-			for _, port := range ingressclass.ListPorts(p) {
-				out = append(out, fmt.Sprintf("port %d by pod %s/%s", port, p.Namespace, p.Name))
-			}
+	for _, p := range s.takers.ListPods() {
+		for _, port := range ingressclass.ListPorts(p) {
+			out = append(out, fmt.Sprintf("port %d by pod %s/%s", port, p.Namespace, p.Name))
 		}
 	}
 	slices.Sort(out)

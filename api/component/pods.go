@@ -9,21 +9,14 @@ import (
 
 const nodeIndex = "skein.dev/node"
 
-// IndexPodsByNode prepares the informer of pods for [ListPodsOnNode]. It is called as [IndexSlices] is.
+// IndexPodsByNode prepares the informer of pods for [ListPodsOnNode]. It is called as [AddIndex] is.
 func IndexPodsByNode(pods cache.SharedIndexInformer) error {
-	if pods.GetIndexer().GetIndexers()[nodeIndex] != nil {
-		return nil
-	}
-	err := pods.AddIndexers(cache.Indexers{nodeIndex: func(obj any) ([]string, error) {
+	return AddIndex(pods, nodeIndex, func(obj any) ([]string, error) {
 		if p, ok := obj.(*corev1.Pod); ok && p.Spec.NodeName != "" {
 			return []string{p.Spec.NodeName}, nil
 		}
 		return nil, nil
-	}})
-	if err != nil {
-		return fmt.Errorf("index pods by node: %w", err)
-	}
-	return nil
+	})
 }
 
 // ListPodsOnNode returns the pods that are bound to a node. It fails only without the index.

@@ -1,7 +1,7 @@
 package component
 
 import (
-	"fmt"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -16,11 +16,8 @@ import (
 const selectorKeysIndex, selectorIndex = "skein.dev/selector-keys", "skein.dev/selector"
 
 // IndexSelectors prepares the informer of Services for [ListSelecting], or that of PodDisruptionBudgets
-// for [ListBudgets]. It is called as [IndexSlices] is.
+// for [ListBudgets]. It is called as [AddIndex] is.
 func IndexSelectors(informer cache.SharedIndexInformer) error {
-	if informer.GetIndexer().GetIndexers()[selectorIndex] != nil {
-		return nil
-	}
 	indexBy := func(name func(namespace, keys string, labels map[string]string) string) cache.IndexFunc {
 		return func(obj any) ([]string, error) {
 			namespace, demanded, selects := readSelector(obj)
@@ -30,14 +27,10 @@ func IndexSelectors(informer cache.SharedIndexInformer) error {
 			return []string{name(namespace, strings.Join(slices.Sorted(maps.Keys(demanded)), " "), demanded)}, nil
 		}
 	}
-	err := informer.AddIndexers(cache.Indexers{
-		selectorKeysIndex: indexBy(func(_, keys string, _ map[string]string) string { return keys }),
-		selectorIndex:     indexBy(nameSelector),
-	})
-	if err != nil {
-		return fmt.Errorf("index selectors: %w", err)
-	}
-	return nil
+	return errors.Join(
+		AddIndex(informer, selectorIndex, indexBy(nameSelector)),
+		AddIndex(informer, selectorKeysIndex, indexBy(func(_, keys string, _ map[string]string) string { return keys })),
+	)
 }
 
 // readSelector returns labels that all pods have which obj selects.

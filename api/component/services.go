@@ -11,17 +11,9 @@ import (
 // their service's "namespace/name".
 const SlicesByService = "skein.dev/service"
 
-// IndexSlices gives the informer of EndpointSlices the index SlicesByService.
-// The informer is shared, and so is the index: whoever needs it calls this
-// before the informers start, one after the other.
+// IndexSlices gives the informer of EndpointSlices the index SlicesByService. It is called as [AddIndex] is.
 func IndexSlices(slices cache.SharedIndexInformer) error {
-	if slices.GetIndexer().GetIndexers()[SlicesByService] != nil {
-		return nil
-	}
-	if err := slices.AddIndexers(cache.Indexers{SlicesByService: indexByService}); err != nil {
-		return fmt.Errorf("index endpoint slices: %w", err)
-	}
-	return nil
+	return AddIndex(slices, SlicesByService, indexByService)
 }
 
 // Slices are the endpoint slices of a service, from an indexer that

@@ -10,8 +10,8 @@ package attachdetach
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -19,7 +19,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
@@ -28,6 +27,7 @@ import (
 
 	"skein.dev/skein/api/attachment"
 	"skein.dev/skein/api/component"
+	"skein.dev/skein/controllers/pods"
 	"skein.dev/skein/controllers/run"
 )
 
@@ -35,12 +35,11 @@ import (
 type Controller struct {
 	kit         component.Kit
 	pods        cache.SharedIndexInformer
-	podLister   corelisters.PodLister
 	nodes       corelisters.NodeLister
 	claims      corelisters.PersistentVolumeClaimLister
 	volumes     corelisters.PersistentVolumeLister
 	drivers     storagelisters.CSIDriverLister
-	attachments storagelisters.VolumeAttachmentLister
+	attachments cache.SharedIndexInformer
 	options     Options
 }
 
@@ -51,41 +50,43 @@ type Options struct {
 	NeverForceDetach bool
 }
 
-// nodeIndex finds the pods with claims by their node.
+// nodeIndex finds attachments, and the pods with claims, by their node.
 const nodeIndex = "node-with-claims"
+
+func indexByNode(obj any) []string {
+	if p, ok := obj.(*corev1.Pod); ok && needsVolume(p) {
+		return []string{p.Spec.NodeName}
+	}
+	if a, ok := obj.(*storagev1.VolumeAttachment); ok {
+		return []string{a.Spec.NodeName}
+	}
+	return nil
+}
+
+func keysOfNode(obj any) (keys []run.Key) {
+	for _, name := range indexByNode(obj) {
+		keys = append(keys, run.Key{Name: name})
+	}
+	return keys
+}
 
 // New takes its informers from kit.
 func New(kit component.Kit, o Options) (run.Controller, error) {
 	core, storage := kit.Informers.Core().V1(), kit.Informers.Storage().V1()
 	c := &Controller{
-		kit: kit, pods: core.Pods().Informer(), podLister: core.Pods().Lister(), nodes: core.Nodes().Lister(),
+		kit: kit, pods: core.Pods().Informer(), nodes: core.Nodes().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
-		drivers: storage.CSIDrivers().Lister(), attachments: storage.VolumeAttachments().Lister(), options: o,
+		drivers: storage.CSIDrivers().Lister(), attachments: storage.VolumeAttachments().Informer(), options: o,
 	}
-	if err := run.IndexBy(c.pods, nodeIndex, func(obj any) []string {
-		if p, ok := obj.(*corev1.Pod); ok && needsVolume(p) {
-			return []string{p.Spec.NodeName}
-		}
-		return nil
-	}); err != nil {
-		return run.Controller{}, err //nolint:wrapcheck // names the index
+	if err := errors.Join(run.IndexBy(c.pods, nodeIndex, indexByNode), run.IndexBy(c.attachments, nodeIndex, indexByNode), pods.IndexByClaim(c.pods)); err != nil {
+		return run.Controller{}, err
 	}
 	return run.Controller{
 		Name: "persistentvolume-attach-detach-controller",
 		Reads: []run.Source{
 			{Informer: core.Nodes().Informer(), Changed: volumesChanged},
-			{Informer: core.Pods().Informer(), Keys: func(obj any) []run.Key {
-				if p, ok := obj.(*corev1.Pod); ok && needsVolume(p) {
-					return []run.Key{{Name: p.Spec.NodeName}}
-				}
-				return nil
-			}},
-			{Informer: storage.VolumeAttachments().Informer(), Keys: func(obj any) []run.Key {
-				if a, ok := obj.(*storagev1.VolumeAttachment); ok {
-					return []run.Key{{Name: a.Spec.NodeName}}
-				}
-				return nil
-			}},
+			{Informer: c.pods, Keys: keysOfNode},
+			{Informer: c.attachments, Keys: keysOfNode},
 			{Informer: core.PersistentVolumeClaims().Informer(), Keys: c.nodesOfClaim},
 			{Informer: core.PersistentVolumes().Informer(), Keys: run.NoKeys},
 			{Informer: storage.CSIDrivers().Informer(), Keys: c.nodesWithClaims},
@@ -129,15 +130,9 @@ func (c *Controller) nodesOfClaim(obj any) []run.Key {
 	if !ok || claim.Status.Phase != corev1.ClaimBound {
 		return nil
 	}
-	all, err := c.podLister.Pods(claim.Namespace).List(labels.Everything())
-	if err != nil { // a lister over a store never fails
-		return nil
-	}
 	var out []run.Key
-	for _, p := range all {
-		if p.Spec.NodeName != "" && slices.Contains(attachment.ClaimNames(p), claim.Name) {
-			out = append(out, run.Key{Name: p.Spec.NodeName})
-		}
+	for _, p := range pods.ListWithClaim(c.pods, run.Key{Namespace: claim.Namespace, Name: claim.Name}) {
+		out = append(out, keysOfNode(p)...)
 	}
 	return out
 }
@@ -255,16 +250,12 @@ func (c *Controller) readNode(name string) (Node, error) {
 			}
 		}
 	}
-	all, err := c.attachments.List(labels.Everything())
-	if err != nil {
-		return n, fmt.Errorf("list attachments: %w", err)
-	}
 	n.Lost = !c.options.NeverForceDetach && notReadyFor(n.Object) >= lostAfter
 	if notReadyFor(n.Object) > 0 {
 		n.Released = c.releasedVolumes(n.Object)
 	}
-	for _, a := range all {
-		if a.Spec.NodeName == name && a.Annotations[uniqueName] != "" { // attachments of other controllers stay untouched
+	for _, obj := range run.ByIndex(c.attachments, nodeIndex, name) {
+		if a, ok := obj.(*storagev1.VolumeAttachment); ok && a.Annotations[uniqueName] != "" { // attachments of other controllers stay untouched
 			n.Attachments = append(n.Attachments, a)
 		}
 	}

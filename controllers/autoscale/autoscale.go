@@ -19,11 +19,12 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	autoscalinglisters "k8s.io/client-go/listers/autoscaling/v2"
-	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/rest"
 
 	appslisters "k8s.io/client-go/listers/apps/v1"
+
 	"skein.dev/skein/api/component"
+	"skein.dev/skein/controllers/pods"
 	"skein.dev/skein/controllers/run"
 )
 
@@ -33,7 +34,7 @@ type Controller struct {
 	options     Options
 	api         rest.Interface // for scales and metrics
 	autoscalers autoscalinglisters.HorizontalPodAutoscalerLister
-	pods        corelisters.PodLister
+	pods        *pods.Index
 	deployments appslisters.DeploymentLister
 
 	mu     sync.Mutex // guards the field below, and the selectors in it
@@ -50,8 +51,12 @@ type memory struct {
 // New takes its informers from kit.
 func New(kit component.Kit, o Options) (run.Controller, error) {
 	inf := kit.Informers.Autoscaling().V2().HorizontalPodAutoscalers()
+	index, err := pods.NewIndex(kit.Informers.Core().V1().Pods().Informer())
+	if err != nil {
+		return run.Controller{}, err
+	}
 	c := &Controller{
-		kit: kit, options: o, api: kit.Client.CoreV1().RESTClient(), autoscalers: inf.Lister(), pods: kit.Informers.Core().V1().Pods().Lister(),
+		kit: kit, options: o, api: kit.Client.CoreV1().RESTClient(), autoscalers: inf.Lister(), pods: index,
 		deployments: kit.Informers.Apps().V1().Deployments().Lister(), memory: map[run.Key]*memory{},
 	}
 	return run.Controller{

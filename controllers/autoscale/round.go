@@ -165,7 +165,7 @@ func (r *round) selectPods(text string) (labels.Selector, []*corev1.Pod, bool) {
 	if err != nil {
 		return refuse("", Reason{"InvalidSelector", "the selector of the HPA target's scale cannot be read: " + err.Error()})
 	}
-	selected, _ := r.pods.Pods(r.hpa.Namespace).List(selector) // a lister over a store never fails
+	selected := r.pods.ListSelected(r.hpa.Namespace, selector)
 	if names := r.claimPods(r.kept, selector, selected); len(names) > 1 {
 		return refuse("", Reason{"AmbiguousSelector", fmt.Sprintf("pods by selector %s are controlled by more than one HPA (e.g. %v)", text, names[:2])})
 	}

@@ -9,13 +9,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	appslisters "k8s.io/client-go/listers/apps/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
@@ -83,16 +84,26 @@ func (c *Controller) keysOfPod(obj any) []run.Key {
 	return run.KeysOf(component.ListBudgets(c.budgetIndex, p))
 }
 
-func (c *Controller) keysOfOwner(obj any) []run.Key {
-	m, ok := obj.(metav1.Object)
-	if !ok {
+// keysOfOwner returns the budgets of an owner's pods: they go by its number of replicas.
+func (c *Controller) keysOfOwner(obj any) (keys []run.Key) {
+	var of *metav1.LabelSelector
+	switch o := obj.(type) {
+	case *appsv1.Deployment:
+		of = o.Spec.Selector
+	case *appsv1.StatefulSet:
+		of = o.Spec.Selector
+	case *corev1.ReplicationController:
+		of = &metav1.LabelSelector{MatchLabels: o.Spec.Selector}
+	}
+	owner, ok := run.KeyOf(obj)
+	selector, err := metav1.LabelSelectorAsSelector(of)
+	if !ok || err != nil {
 		return nil
 	}
-	all, err := c.budgets.PodDisruptionBudgets(m.GetNamespace()).List(labels.Everything())
-	if err != nil { // a lister over a store never fails
-		return nil
+	for _, p := range c.pods.ListSelected(owner.Namespace, selector) {
+		keys = append(keys, c.keysOfPod(p)...)
 	}
-	return run.KeysOf(all)
+	return slices.Compact(keys)
 }
 
 func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration, error) {

@@ -9,15 +9,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	corelisters "k8s.io/client-go/listers/core/v1"
-	discoverylisters "k8s.io/client-go/listers/discovery/v1"
+	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/run"
@@ -28,15 +28,18 @@ type Controller struct {
 	kit          component.Kit
 	endpoints    corelisters.EndpointsLister
 	services     corelisters.ServiceLister
-	slices       discoverylisters.EndpointSliceLister
+	slices       cache.Indexer
 	expectations *run.Expectations
 }
 
 // New takes its informers from kit.
 func New(kit component.Kit) (run.Controller, error) {
 	core, discovery := kit.Informers.Core().V1(), kit.Informers.Discovery().V1()
+	if err := component.IndexSlices(discovery.EndpointSlices().Informer()); err != nil {
+		return run.Controller{}, err
+	}
 	c := &Controller{
-		kit: kit, endpoints: core.Endpoints().Lister(), services: core.Services().Lister(), slices: discovery.EndpointSlices().Lister(),
+		kit: kit, endpoints: core.Endpoints().Lister(), services: core.Services().Lister(), slices: discovery.EndpointSlices().Informer().GetIndexer(),
 		expectations: run.NewExpectations(discovery.EndpointSlices().Informer()),
 	}
 	return run.Controller{
@@ -89,12 +92,11 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if !c.expectations.Satisfied(key) {
 		return run.ExpectationsRetry, nil
 	}
-	have, err := c.slices.EndpointSlices(key.Namespace).List(labels.SelectorFromSet(labels.Set{
-		discoveryv1.LabelServiceName: key.Name, discoveryv1.LabelManagedBy: managedBy,
-	}))
+	have, err := component.Slices(c.slices, key.String())
 	if err != nil {
-		return 0, fmt.Errorf("list slices: %w", err)
+		return 0, err
 	}
+	have = slices.DeleteFunc(have, func(s *discoveryv1.EndpointSlice) bool { return s.Labels[discoveryv1.LabelManagedBy] != managedBy })
 	ep, err := c.endpointsToMirror(key)
 	if err != nil {
 		return 0, err

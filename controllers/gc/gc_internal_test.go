@@ -1,11 +1,15 @@
 package gc
 
 import (
+	"strconv"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/metadata/fake"
+
+	"skein.dev/skein/controllers/run"
 )
 
 // A dependent that names its owner wrongly must not make it absent for those
@@ -37,5 +41,28 @@ func TestAnOwnerNamedWronglyIsNotAbsentForOthers(t *testing.T) {
 	}
 	if got := ask("theirs", "web"); got != ownerSolid {
 		t.Errorf("the owner itself: state %d, want solid", got)
+	}
+}
+
+// After a move of the role pods may be seen before their owners.
+func TestDependentsThatAreSeenBeforeTheirOwnerCostNoRequest(t *testing.T) {
+	for _, size := range []int{10, 10000} {
+		client := fake.NewSimpleMetadataClient(fake.NewTestScheme())
+		c := &Controller{metadata: client}
+		c.resetState()
+		var queued []types.UID
+		for i := range size {
+			queued = append(queued, c.graph.putObject(&object{uid: types.UID(strconv.Itoa(i)), owners: []metav1.OwnerReference{{UID: "owner"}}})...)
+		}
+		c.graph.putObject(&object{uid: "owner"})
+		c.markReady()
+		for _, uid := range queued {
+			if _, err := c.reconcile(t.Context(), run.Key{Name: string(uid)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if len(queued) != size || len(client.Actions()) > 0 {
+			t.Errorf("of %d dependents %d were queued, and took %d requests", size, len(queued), len(client.Actions()))
+		}
 	}
 }

@@ -42,9 +42,8 @@ type ingresses struct {
 	classes networkinglisters.IngressClassLister
 	nodes   corelisters.NodeLister
 
-	services corelisters.ServiceLister
-	pods     corelisters.PodLister
-	slices   discoverylisters.EndpointSliceLister
+	takers ingressclass.Takers
+	slices discoverylisters.EndpointSliceLister
 
 	mu      sync.Mutex            // guards the field below
 	waiting map[run.Key]time.Time // since when an Ingress waits for peers
@@ -54,7 +53,11 @@ type ingresses struct {
 func NewIngress(kit component.Kit) (run.Controller, error) {
 	nodes, all, classes := kit.Informers.Core().V1().Nodes(), kit.Informers.Networking().V1().Ingresses(), kit.Informers.Networking().V1().IngressClasses()
 	services, pods := kit.Informers.Core().V1().Services(), kit.Informers.Core().V1().Pods()
-	c := &ingresses{kit: kit, lister: all.Lister(), classes: classes.Lister(), nodes: nodes.Lister(), services: services.Lister(), pods: pods.Lister()}
+	takers, err := ingressclass.NewTakers(services.Informer(), pods.Informer())
+	if err != nil {
+		return run.Controller{}, err
+	}
+	c := &ingresses{kit: kit, lister: all.Lister(), classes: classes.Lister(), nodes: nodes.Lister(), takers: takers}
 	confirmations := kit.Informers.Discovery().V1().EndpointSlices()
 	c.slices, c.waiting = confirmations.Lister(), map[run.Key]time.Time{}
 	keysOfTaker := func(obj any) []run.Key {
@@ -145,9 +148,7 @@ func (c *ingresses) writeStatus(ctx context.Context, key run.Key) (time.Duration
 		if err != nil {
 			return 0, fmt.Errorf("list nodes: %w", err)
 		}
-		services, _ := c.services.List(labels.Everything()) // an informer's lister does not fail
-		pods, _ := c.pods.List(labels.Everything())         // likewise
-		want = listServingAddresses(nodes, services, pods)
+		want = listServingAddresses(nodes, c.takers.ListServices(), c.takers.ListPods())
 		if ingressclass.NeedsConfirmation(i) {
 			if rest := c.waitForPeers(key, i, nodes, want); rest > 0 {
 				return rest, nil

@@ -8,11 +8,12 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 	"k8s.io/client-go/tools/cache"
 
+	"skein.dev/skein/api/attachment"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/run"
 )
 
-const labelIndex = "label"
+const labelIndex, claimIndex = "label", "claim"
 
 // Index finds pods by node and by selector without looking at all of them. It is safe for concurrent use.
 type Index struct {
@@ -90,4 +91,21 @@ func keepMatching(objects []any, selector labels.Selector) (all []*corev1.Pod) {
 		}
 	}
 	return all
+}
+
+// IndexByClaim prepares the informer of pods for [ListWithClaim].
+func IndexByClaim(informer cache.SharedIndexInformer) error {
+	return run.IndexBy(informer, claimIndex, func(obj any) (keys []string) {
+		if p, ok := obj.(*corev1.Pod); ok {
+			for _, name := range attachment.ClaimNames(p) {
+				keys = append(keys, p.Namespace+"/"+name)
+			}
+		}
+		return keys
+	})
+}
+
+// ListWithClaim returns the pods that name a PersistentVolumeClaim.
+func ListWithClaim(informer cache.SharedIndexInformer, claim run.Key) []*corev1.Pod {
+	return keepMatching(run.ByIndex(informer, claimIndex, claim.String()), labels.Everything())
 }

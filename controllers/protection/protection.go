@@ -32,8 +32,6 @@ const (
 	VolumeFinalizer = "kubernetes.io/pv-protection"
 )
 
-const claimIndex = "claim"
-
 // Claims protects PersistentVolumeClaims that pods use.
 type Claims struct {
 	kit    component.Kit
@@ -45,7 +43,7 @@ type Claims struct {
 func NewClaims(kit component.Kit) (run.Controller, error) {
 	core := kit.Informers.Core().V1()
 	c := &Claims{kit: kit, claims: core.PersistentVolumeClaims().Lister(), pods: core.Pods().Informer()}
-	if err := run.IndexBy(c.pods, claimIndex, claimsOf); err != nil {
+	if err := pods.IndexByClaim(c.pods); err != nil {
 		return run.Controller{}, err
 	}
 	return run.Controller{
@@ -63,27 +61,14 @@ func NewClaims(kit component.Kit) (run.Controller, error) {
 	}, nil
 }
 
-// claimsOf indexes pods by the claims that they use, as namespace/name.
-func claimsOf(obj any) []string {
-	p, ok := obj.(*corev1.Pod)
-	if !ok {
-		return nil
-	}
-	out := attachment.ClaimNames(p)
-	for i := range out {
-		out[i] = p.Namespace + "/" + out[i]
-	}
-	return out
-}
-
 func keysOfPod(obj any) []run.Key {
 	p, ok := obj.(*corev1.Pod)
 	if !ok {
 		return nil
 	}
 	var keys []run.Key
-	for _, n := range claimsOf(p) {
-		keys = append(keys, run.Key{Namespace: p.Namespace, Name: n[len(p.Namespace)+1:]})
+	for _, n := range attachment.ClaimNames(p) {
+		keys = append(keys, run.Key{Namespace: p.Namespace, Name: n})
 	}
 	return keys
 }
@@ -146,10 +131,7 @@ func (c *Claims) updateUnusedCondition(ctx context.Context, claim *corev1.Persis
 		Type: corev1.PersistentVolumeClaimUnused, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now(),
 		Reason: "NoPodsUsingPVC", Message: "No pods are currently referencing this PVC",
 	}
-	if slices.ContainsFunc(run.ByIndex(c.pods, claimIndex, key.String()), func(o any) bool {
-		p, ok := o.(*corev1.Pod)
-		return ok && !pods.Finished(p)
-	}) {
+	if slices.ContainsFunc(pods.ListWithClaim(c.pods, key), func(p *corev1.Pod) bool { return !pods.Finished(p) }) {
 		want.Status, want.Reason, want.Message = corev1.ConditionFalse, "PodUsingPVC", "A pod is currently referencing this PVC"
 	}
 	up := claim.DeepCopy()
@@ -181,10 +163,7 @@ func (c *Claims) isUsed(ctx context.Context, key run.Key) (bool, error) {
 		if in, ok := c.pods.GetIndexer().(interface{ HasSkipped() bool }); ok && in.HasSkipped() {
 			isCurrent = false // a pod that cannot be read fails the list, and keeps the claim
 		}
-		used := slices.ContainsFunc(run.ByIndex(c.pods, claimIndex, key.String()), func(o any) bool {
-			p, ok := o.(*corev1.Pod)
-			return ok && keepsClaim(p, key.Name)
-		})
+		used := slices.ContainsFunc(pods.ListWithClaim(c.pods, key), func(p *corev1.Pod) bool { return keepsClaim(p, key.Name) })
 		if used || isCurrent {
 			return used, nil
 		}

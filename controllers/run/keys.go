@@ -10,6 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/cache"
+
+	"skein.dev/skein/api/component"
 )
 
 // KeyOf returns the key of an API object.
@@ -85,7 +87,7 @@ const orphans = "orphans/"
 // IndexByOwner adds the index that [Owned] and [ControlledBy] need, unless the
 // informer has it.
 func IndexByOwner(inf cache.SharedIndexInformer) error {
-	return addIndex(inf, ownerIndex, func(obj any) ([]string, error) {
+	return component.AddIndex(inf, ownerIndex, func(obj any) ([]string, error) {
 		m, err := meta.Accessor(obj)
 		if err != nil {
 			return nil, fmt.Errorf("index by owner: %w", err)
@@ -115,7 +117,7 @@ func ControlledBy(inf cache.SharedIndexInformer, uid types.UID) []any {
 // IndexBy adds an index of objects by some of their values for [ByIndex],
 // unless the informer has one of that name.
 func IndexBy(inf cache.SharedIndexInformer, name string, values func(any) []string) error {
-	return addIndex(inf, valueIndex+"/"+name, func(obj any) ([]string, error) { return values(obj), nil })
+	return component.AddIndex(inf, valueIndex+"/"+name, func(obj any) ([]string, error) { return values(obj), nil })
 }
 
 // ByIndex returns the objects that have a value in the named index.
@@ -137,16 +139,6 @@ func KeysByIndex(inf cache.SharedIndexInformer, name, value string) (keys []Key)
 		}
 	}
 	return keys
-}
-
-func addIndex(inf cache.SharedIndexInformer, name string, f cache.IndexFunc) error {
-	if _, ok := inf.GetIndexer().GetIndexers()[name]; ok {
-		return nil
-	}
-	if err := inf.AddIndexers(cache.Indexers{name: f}); err != nil {
-		return fmt.Errorf("add index %s: %w", name, err)
-	}
-	return nil
 }
 
 // StoreRevision returns the newest revision that an informer's store shows, or
