@@ -4,7 +4,7 @@
 // Its invariant: it is pure. The same snapshot, pod and seed give the same
 // decision, a snapshot never changes, and no decision overcommits a node by what
 // the snapshot knows. The snapshots of one cluster share their tallies, so only one of them
-// may be asked at a time.
+// may be asked at a time. The decision of a [Batcher] goes by those before it too.
 package decide
 
 // Decision is the result for one pod.
