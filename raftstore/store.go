@@ -343,13 +343,23 @@ func (s *Store) isClosed() bool {
 // Local implements [store.Store].
 func (s *Store) Local() store.View { return s.machine.State().View }
 
-// At implements [store.Store].
-func (s *Store) At(rev store.Revision) (store.View, error) { return s.machine.At(rev) }
+// At implements [store.Store]. A revision expires when the next one is as old as history is kept,
+// though only a write frees it: where writes are rare, that may be minutes later.
+func (s *Store) At(rev store.Revision) (store.View, error) {
+	if oldest, err := s.machine.RevisionAt(s.meshTime.now() - int64(s.cfg.Limits.Age)); err == nil && rev < oldest {
+		return nil, fmt.Errorf("revision %d, oldest %d: %w", rev, oldest, store.ErrCompacted)
+	}
+	return s.machine.At(rev)
+}
 
 // RevisionBefore returns the revision that the data had so long ago; [store.ErrCompacted] if it
 // is no longer kept.
 func (s *Store) RevisionBefore(ago time.Duration) (store.Revision, error) {
-	return s.machine.RevisionAt(s.meshTime.now() - int64(ago))
+	rev, err := s.machine.RevisionAt(s.meshTime.now() - int64(ago))
+	if err == nil {
+		_, err = s.At(rev)
+	}
+	return rev, err
 }
 
 // Wait implements [store.Store].

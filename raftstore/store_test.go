@@ -181,6 +181,30 @@ func TestHistoryEndsItsTimeAfterTheLastWrite(t *testing.T) {
 	})
 }
 
+// Upstream's clients count on a continue token to expire within ten minutes.
+func TestARevisionExpiresBetweenRareWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := storetest.New(t)
+		time.Sleep(time.Second)
+		put(t, s, "/k/first", "v")
+		first := s.Local().Revision()
+		for _, key := range []string{"/k/second", "/k/third"} {
+			time.Sleep(4 * time.Minute)
+			put(t, s, key, "v")
+		}
+		time.Sleep(time.Minute + time.Second)
+		if _, err := s.At(first); !errors.Is(err, store.ErrCompacted) {
+			t.Errorf("a revision that was replaced five minutes ago: %v", err)
+		}
+		if rev, err := s.RevisionBefore(6 * time.Minute); !errors.Is(err, store.ErrCompacted) {
+			t.Errorf("the revision of six minutes ago: %d, %v", rev, err)
+		}
+		if _, err := s.At(first + 1); err != nil {
+			t.Errorf("a revision that was replaced a minute ago: %v", err)
+		}
+	})
+}
+
 // A machine that is switched off each night writes little a day.
 func TestLogIsCompactedOverRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
