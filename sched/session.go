@@ -89,26 +89,16 @@ func (s *session) schedulePods(ctx context.Context) {
 			s.reviewGroups(ctx, now)
 			s.reviewHolds(now)
 		}
-		s.mu.Lock()
 		if now.Sub(flushedAt) >= 30*time.Second { // also while the queue is never empty
 			flushedAt = now
+			s.mu.Lock()
 			s.queue.requeueStale(now)
+			s.mu.Unlock()
 		}
-		qp, wait := s.queue.popNext(now)
-		var snap *decide.Snapshot
-		var pod *decide.PodInfo
-		var cycle uint64
-		if qp != nil {
-			pod = qp.pod
-			s.preparePodLocked(pod)
-			snap = s.cluster.Snapshot()
-			s.cycle++
-			cycle = s.cycle
-		}
-		s.mu.Unlock()
-		if qp != nil {
-			if pod.PodGroup == "" || !s.scheduleMember(ctx, qp, pod) {
-				s.schedulePod(ctx, qp, pod, snap, cycle)
+		next, wait := s.takeNext(now)
+		if next.queued != nil {
+			if next.pod.PodGroup == "" || !s.scheduleMember(ctx, next.queued, next.pod) {
+				s.schedulePod(ctx, next.queued, next.pod, next.snapshot, next.cycle)
 			}
 			continue
 		}
@@ -123,6 +113,27 @@ func (s *session) schedulePods(ctx context.Context) {
 		}
 		timer.Stop()
 	}
+}
+
+// schedulingCycle is a pod that was taken off the queue, and the cluster at that moment.
+type schedulingCycle struct {
+	queued   *queuedPod
+	pod      *decide.PodInfo
+	snapshot *decide.Snapshot
+	cycle    uint64
+}
+
+// takeNext begins the cycle of the next pod, or returns how long to wait for one.
+func (s *session) takeNext(now time.Time) (next schedulingCycle, wait time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock() // after a panic too: the session ends only when its bindings have
+	qp, wait := s.queue.popNext(now)
+	if qp == nil {
+		return next, wait
+	}
+	s.preparePodLocked(qp.pod)
+	s.cycle++
+	return schedulingCycle{qp, qp.pod, s.cluster.Snapshot(), s.cycle}, 0
 }
 
 // preparePodLocked readies a pod that was taken off the queue for a decision.

@@ -29,7 +29,11 @@ type batch struct {
 	budget int                // how many more nodes it may offer; then a new sample is as cheap
 }
 
-const maxBatches = 256
+const (
+	maxBatches = 256
+	// maxBehind is by how much a node may trail the best of its zone and be ranked: less than a preference or a taint is worth.
+	maxBehind = maxScore / 2
+)
 
 // DecidePod is [Pod], with less work for a pod that is like the one before it of its group.
 func (all *Batcher) DecidePod(s *Snapshot, p *PodInfo, seed uint64) Decision {
@@ -66,20 +70,23 @@ func (all *Batcher) DecidePod(s *Snapshot, p *PodInfo, seed uint64) Decision {
 	return d
 }
 
-// offerNodes returns the nodes of s among which the best of the sample is; none once the budget is spent.
+// offerNodes returns the nodes of s among which the best of the sample is. It has none once the budget is spent, or
+// all of a zone's ranking have changed: a new sample may have better ones.
 func (b *batch) offerNodes(s *Snapshot) (nodes []*Node) {
-	if b.budget <= 0 {
-		b.ranked, b.zones = nil, nil
-	}
 	for _, zone := range b.zones {
+		hasUnchanged := false
 		for _, was := range b.ranked[zone] {
 			now := s.Node(was.Name)
 			if b.budget--; now != nil {
 				nodes = append(nodes, now)
 			}
-			if now == was {
+			if hasUnchanged = now == was; hasUnchanged {
 				break
 			}
+		}
+		if !hasUnchanged || b.budget < 0 {
+			b.ranked, b.zones = nil, nil
+			return nil
 		}
 	}
 	return nodes
@@ -98,10 +105,12 @@ func (b *batch) rankNodes(sample []*Node, scores []int64) {
 		order[i] = (score-lowest)*count + int64(i)
 	}
 	slices.Sort(order)
-	ranked := map[string][]*Node{}
+	ranked, best := map[string][]*Node{}, map[string]int64{}
 	for _, o := range slices.Backward(order) {
-		n := sample[o%count]
-		ranked[n.Zone] = append(ranked[n.Zone], n)
+		n, score := sample[o%count], o/count
+		if best[n.Zone] = max(best[n.Zone], score); best[n.Zone]-score <= maxBehind {
+			ranked[n.Zone] = append(ranked[n.Zone], n)
+		}
 	}
 	maps.Copy(b.ranked, ranked)
 	b.zones = slices.Sorted(maps.Keys(b.ranked))

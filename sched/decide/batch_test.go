@@ -108,3 +108,17 @@ func TestAReplicaWithOtherWishesIsNotOfTheBatch(t *testing.T) {
 		}
 	}
 }
+
+func TestABatchEndsWithTheGoodNodesOfItsSample(t *testing.T) {
+	c := newBatchedCluster(5000)
+	for i, n := range c.Snapshot().Nodes() {
+		if i%50 != 0 {
+			avoided := n.Object.DeepCopy()
+			avoided.Labels["rack"], avoided.Spec.Taints = "avoided", []corev1.Taint{{Key: "old", Effect: corev1.TaintEffectPreferNoSchedule}}
+			c.SetNode(avoided)
+		}
+	}
+	if got := c.placePods(podLine{App: "a", CPU: resource.MustParse("3")}, 40, "rack"); got["avoided"] > 0 {
+		t.Errorf("got %v, though 100 nodes have no taint", got)
+	}
+}

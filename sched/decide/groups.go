@@ -1,9 +1,9 @@
 package decide
 
 import (
+	"crypto/sha256"
 	"maps"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -33,15 +33,20 @@ func groupOf(p *corev1.Pod) string {
 	l := groupLabels(p)
 	if len(l) == 0 {
 		if ref := metav1.GetControllerOfNoCopy(p); ref != nil {
-			return string(ref.UID)
+			return shortenKey(p.Namespace + " of " + string(ref.UID))
 		}
 		return ""
 	}
-	var b strings.Builder
-	b.WriteString(p.Namespace)
-	b.WriteString("\x00")
-	b.WriteString(l.String()) // sorted by key
-	return b.String()
+	return shortenKey(p.Namespace + " with " + l.String()) // sorted by key
+}
+
+// shortenKey returns a short text itself, and the SHA-256 of a longer one: users choose how long keys of maps would be.
+func shortenKey(text string) string {
+	if len(text) < sha256.Size {
+		return text
+	}
+	sum := sha256.Sum256([]byte(text))
+	return string(sum[:])
 }
 
 // groupIndex has the groups of bound pods, by name and by each of their labels.

@@ -70,6 +70,29 @@ func TestGroupEndsWithItsLastPod(t *testing.T) {
 	}
 }
 
+func TestAForgedOwnerIsNoWayIntoTheGroupOfAnotherNamespace(t *testing.T) {
+	c, web := NewCluster(), labels.Set{"app": "web"}
+	victim, forged := labelled("victim", "a", web), labelled("evil", "b", nil)
+	forged.OwnerReferences = []metav1.OwnerReference{{UID: types.UID(groupOf(victim)), Controller: new(true)}}
+	c.SetPod("n1", NewPodInfo(victim))
+	c.SetPod("n1", NewPodInfo(forged))
+	c.RemovePod("a")
+	c.RemovePod("b")
+	if len(c.groups.byLabel) != 0 {
+		t.Errorf("the index keeps %v, and GroupsMatching would panic", c.groups)
+	}
+}
+
+func TestLongLabelsMakeNoLongKeys(t *testing.T) {
+	s, long := NewCluster().Snapshot(), strings.Repeat("x", 1000)
+	s.countDomains(signature{"test", long}, nil)
+	for sig := range s.tallies.bySignature {
+		if group := groupOf(labelled("default", "a", labels.Set{"app": long})); len(group) > 100 || len(sig.of) > 100 {
+			t.Errorf("the group has %d bytes, the signature %d", len(group), len(sig.of))
+		}
+	}
+}
+
 func TestImagesAreNamedAsEnginesNameThem(t *testing.T) {
 	for image, want := range map[string]string{
 		"nginx":                      "docker.io/library/nginx:latest",

@@ -51,23 +51,20 @@ const (
 // budgets, then victims of low priority, few victims, and young ones. No pod is
 // deleted that could stay.
 func Preempt(s *Snapshot, p *PodInfo, d Decision, budgets Budgets) Preemption {
-	if why := whyIneligible(s, p); why != "" {
+	if why := whyIneligible(s, p, d.Refusals); why != "" {
 		return Preemption{Message: why}
 	}
 	count := map[string]int{}
 	filters, isTooSmall := newFilters(s, p), newSizeFilter(p)
 	var best *victimSet
-	tried, limit, indivisible := 0, p.profile().countCandidates(len(s.nodes)), s.listIndivisible(p)
-	for _, r := range d.Refusals {
+	candidates, limit, indivisible := 0, p.profile().countCandidates(len(s.nodes)), s.listIndivisible(p)
+	for i := range walkNodes(len(d.Refusals), limit, uint64(hashLabel("", string(p.Object.UID)))) {
+		r := d.Refusals[i]
 		n := s.Node(r.Node)
 		if n == nil || !mayPreemptionHelp(r) || isTooSmall(n) {
 			count[reasonNotHelpful]++
 			continue
 		}
-		if tried >= limit && best != nil {
-			break
-		}
-		tried++
 		c, why := filters.selectWholeVictims(n, p, budgets, indivisible)
 		if c == nil {
 			for _, w := range why {
@@ -78,6 +75,9 @@ func Preempt(s *Snapshot, p *PodInfo, d Decision, budgets Budgets) Preemption {
 		if best == nil || c.compareCost(best) < 0 {
 			best = c
 		}
+		if candidates++; candidates >= limit && best.violations == 0 {
+			break
+		}
 	}
 	if best != nil {
 		return Preemption{Node: best.node, Victims: best.victims, Violations: best.violations}
@@ -86,20 +86,21 @@ func Preempt(s *Snapshot, p *PodInfo, d Decision, budgets Budgets) Preemption {
 }
 
 // whyIneligible returns why p must not preempt, "" if it may.
-func whyIneligible(s *Snapshot, p *PodInfo) string {
+func whyIneligible(s *Snapshot, p *PodInfo, refusals []Refusal) string {
 	if pp := p.Object.Spec.PreemptionPolicy; pp != nil && *pp == corev1.PreemptNever {
 		return "preemption: not eligible due to preemptionPolicy=Never."
 	}
-	if awaitsVictims(s, p) {
+	if awaitsVictims(s, p, refusals) {
 		return "preemption: not eligible due to a terminating pod on the nominated node."
 	}
 	return ""
 }
 
-// awaitsVictims reports whether a preempted pod is still ending on the node that p is nominated for.
-func awaitsVictims(s *Snapshot, p *PodInfo) bool {
+// awaitsVictims reports whether a preempted pod is still ending on the node that p is nominated for,
+// unless that refuses p for what no deletion changes.
+func awaitsVictims(s *Snapshot, p *PodInfo, refusals []Refusal) bool {
 	for _, n := range s.nodes {
-		if !n.isNominatedFor(p) {
+		if !n.isNominatedFor(p) || slices.ContainsFunc(refusals, func(r Refusal) bool { return r.Node == n.Name && !mayPreemptionHelp(r) }) {
 			continue
 		}
 		for _, other := range n.pods {

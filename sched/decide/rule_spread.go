@@ -1,7 +1,6 @@
 package decide
 
 import (
-	"fmt"
 	"math"
 	"slices"
 
@@ -65,34 +64,39 @@ func newSpreadConstraints(s *Snapshot, p *PodInfo, when corev1.UnsatisfiableCons
 		}
 		out = append(out, x)
 	}
+	if len(out) == 0 {
+		return nil
+	}
+	eligible := signEligible(p, out)
 	for i := range out {
-		out[i].countPods(s, p, out)
+		out[i].countPods(s, p, out, eligible)
 	}
 	return out
 }
 
-// countPods counts over the eligible nodes: those with the keys of all
-// constraints that the pod's node affinity and, if the constraint says so, its
-// tolerations allow.
-func (c *spreadConstraint) countPods(s *Snapshot, p *PodInfo, all []spreadConstraint) {
-	eligible := corev1.PodSpec{
-		NodeSelector: p.Object.Spec.NodeSelector, Tolerations: p.Object.Spec.Tolerations,
-		TopologySpreadConstraints: []corev1.TopologySpreadConstraint{{TopologyKey: c.TopologyKey, NodeAffinityPolicy: c.NodeAffinityPolicy, NodeTaintsPolicy: c.NodeTaintsPolicy}},
-	}
+// signEligible returns a short text that differs if the nodes that count for the constraints may.
+func signEligible(p *PodInfo, all []spreadConstraint) string {
+	eligible := corev1.PodSpec{NodeSelector: p.Object.Spec.NodeSelector, Tolerations: p.Object.Spec.Tolerations}
 	if a := p.Object.Spec.Affinity; a != nil {
 		eligible.Affinity = &corev1.Affinity{NodeAffinity: a.NodeAffinity}
 	}
 	for i := range all {
 		eligible.TopologySpreadConstraints = append(eligible.TopologySpreadConstraints, corev1.TopologySpreadConstraint{TopologyKey: all[i].TopologyKey})
 	}
-	nodes := encodeSignature(&eligible)
+	return shortenKey(encodeSignature(&eligible))
+}
+
+// countPods counts over the eligible nodes: those with the keys of all
+// constraints that the pod's node affinity and, if the constraint says so, its
+// tolerations allow.
+func (c *spreadConstraint) countPods(s *Snapshot, p *PodInfo, all []spreadConstraint, eligible string) {
+	nodes := eligible + encodeSignature(&corev1.TopologySpreadConstraint{TopologyKey: c.TopologyKey, NodeAffinityPolicy: c.NodeAffinityPolicy, NodeTaintsPolicy: c.NodeTaintsPolicy})
 	c.domains = s.countDomains(signature{"spread domains", nodes}, func(sum *domainCounts, n *Node, sign int) {
 		if hasTopologyKeys(n, all) && c.countsNode(n, p) {
 			sum.addAtNode(n, c.TopologyKey, sign)
 		}
 	})
-	// Selectors of all and of nothing have the same text.
-	pods := fmt.Sprintf("%s/%s/%t/%s", p.Object.Namespace, c.selector, c.selector.Empty(), nodes)
+	pods := p.Object.Namespace + "\n" + c.selector.String() + "\n" + nodes
 	c.pods = s.countDomains(signature{"spread pods", pods}, func(sum *domainCounts, n *Node, sign int) {
 		if matching := c.countMatchingPods(n, p); matching > 0 && hasTopologyKeys(n, all) && c.countsNode(n, p) {
 			sum.addAtNode(n, c.TopologyKey, sign*matching)
@@ -114,9 +118,9 @@ func (c *spreadConstraint) findEmptiest() {
 	}
 }
 
-// countMatchingPods counts the pods on the node that the constraint selects.
+// countMatchingPods counts the pods on the node that the constraint selects. An empty selector counts none, as upstream has it.
 func (c *spreadConstraint) countMatchingPods(n *Node, p *PodInfo) int {
-	if !n.labelBits.mayHave(c.demanded) {
+	if !n.labelBits.mayHave(c.demanded) || c.selector.Empty() {
 		return 0
 	}
 	pods := 0

@@ -77,13 +77,18 @@ func newGroupCounter(groups []string) func(*Node) int {
 }
 
 // scoreTopologySpread prefers nodes that keep the skew of ScheduleAnyway
-// constraints low.
+// constraints low. A node that lacks one of their keys scores 0.
 func scoreTopologySpread(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bool {
 	all := newSpreadConstraints(s, p, corev1.ScheduleAnyway)
 	if len(all) == 0 {
 		return false
 	}
+	lowest, highest := int64(math.MaxInt64), int64(0)
 	for i, n := range nodes {
+		if !hasTopologyKeys(n, all) {
+			out[i] = -1
+			continue
+		}
 		sum := 0.0
 		for j := range all {
 			c := &all[j]
@@ -92,11 +97,13 @@ func scoreTopologySpread(s *Snapshot, p *PodInfo, nodes []*Node, out []int64) bo
 			sum += float64(c.pods.sumAtNode(n))*math.Log(float64(len(c.domains.byDomain)+2)) + float64(c.MaxSkew-1)
 		}
 		out[i] = int64(sum * 100)
-		if !hasTopologyKeys(n, all) {
-			out[i] = math.MaxInt32
+		lowest, highest = min(lowest, out[i]), max(highest, out[i])
+	}
+	for i, crowded := range out {
+		if out[i] = 0; crowded >= 0 {
+			out[i] = maxScore - maxScore*(crowded-lowest)/max(highest, 1)
 		}
 	}
-	normalizeScores(out, true)
 	return true
 }
 

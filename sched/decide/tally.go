@@ -75,6 +75,7 @@ type tally struct {
 type tallies struct {
 	bySignature map[signature]*tally
 	uses        int
+	sweptAt     int // the edits at which stale ones were last dropped
 	counted     int // nodes, ever: the work that tests watch
 }
 
@@ -88,10 +89,12 @@ const maxTallies = 256
 // knowledge of what has changed, and works for any two snapshots.
 func (s *Snapshot) countDomains(sig signature, count nodeCounter) *domainCounts {
 	all := s.tallies
+	all.dropStale(s)
+	sig.of = shortenKey(sig.of)
 	t := all.bySignature[sig]
 	if t == nil {
 		t = &tally{}
-		all.makeRoom(s)
+		all.makeRoom()
 		all.bySignature[sig] = t
 	}
 	all.uses++
@@ -113,18 +116,29 @@ func (s *Snapshot) countDomains(sig signature, count nodeCounter) *domainCounts 
 	return &t.domainCounts
 }
 
-// makeRoom drops the tallies that would save little and keep many old nodes in memory, and if that is not enough
-// the one that was used least lately.
-func (all *tallies) makeRoom(s *Snapshot) {
+// dropStale drops, now and then, the tallies that would save little and keep many old nodes in memory.
+func (all *tallies) dropStale(s *Snapshot) {
+	if s.edits-all.sweptAt > len(s.nodes) {
+		all.sweptAt = s.edits
+		maps.DeleteFunc(all.bySignature, func(_ signature, t *tally) bool { return s.edits-t.edits > 2*len(s.nodes) })
+	}
+}
+
+// makeRoom drops the tally that was used least lately, if there are too many.
+func (all *tallies) makeRoom() {
 	if all.bySignature == nil {
 		all.bySignature = map[signature]*tally{}
 	}
-	maps.DeleteFunc(all.bySignature, func(_ signature, t *tally) bool { return s.edits-t.edits > 2*len(s.nodes) })
-	if len(all.bySignature) >= maxTallies {
-		delete(all.bySignature, slices.MinFunc(slices.Collect(maps.Keys(all.bySignature)), func(a, b signature) int {
-			return all.bySignature[a].usedAt - all.bySignature[b].usedAt
-		}))
+	if len(all.bySignature) < maxTallies {
+		return
 	}
+	oldest, usedAt := signature{}, all.uses
+	for sig, t := range all.bySignature {
+		if t.usedAt <= usedAt {
+			oldest, usedAt = sig, t.usedAt
+		}
+	}
+	delete(all.bySignature, oldest)
 }
 
 // encodeSignature returns bytes that differ if the API's message does.

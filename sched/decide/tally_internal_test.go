@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -137,5 +138,18 @@ func TestASampleFindsTheOnlyNodeThatFitsAndNamesAllThatDoNot(t *testing.T) {
 	}
 	if !slices.Equal(refused, c.Snapshot().NodeNames()) {
 		t.Errorf("refusals: %.80v…, want one for each node in their order", refused)
+	}
+}
+
+func TestATallyThatNobodyAsksLetsItsNodesGo(t *testing.T) {
+	c, nothing := NewCluster(), func(*domainCounts, *Node, int) {}
+	c.SetNode(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}})
+	c.Snapshot().countDomains(signature{kind: "once"}, nothing)
+	for i := range 10 {
+		c.Snapshot().countDomains(signature{kind: "always"}, nothing)
+		c.SetPod("n1", NewPodInfo(labelled("default", strconv.Itoa(i), nil)))
+	}
+	if got := c.Snapshot().tallies.bySignature; len(got) != 1 {
+		t.Errorf("kept: %v", got)
 	}
 }
