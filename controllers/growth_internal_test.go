@@ -167,9 +167,10 @@ func countWork(t *testing.T, applications int) map[string]int {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for change, obj := range listChanges() {
+		changes := listChanges()
+		for _, change := range slices.Sorted(maps.Keys(changes)) {
 			read = 0
-			keys := reconcileChange(t, c, obj)
+			keys := reconcileChange(t, c, changes[change])
 			work[m.name+": "+change] = read + keys
 		}
 	}

@@ -88,7 +88,7 @@ func New(kit component.Kit, o Options) (run.Controller, error) {
 			{Informer: c.pods, Keys: keysOfNode},
 			{Informer: c.attachments, Keys: keysOfNode},
 			{Informer: core.PersistentVolumeClaims().Informer(), Keys: c.nodesOfClaim},
-			{Informer: core.PersistentVolumes().Informer(), Keys: run.NoKeys},
+			{Informer: core.PersistentVolumes().Informer(), Keys: c.nodesOfVolume},
 			{Informer: storage.CSIDrivers().Informer(), Keys: c.nodesWithClaims},
 		},
 		Writes: []string{"volumeattachments.storage.k8s.io", "nodes/status"}, Reconcile: c.reconcile,
@@ -122,6 +122,19 @@ func (c *Controller) nodesWithClaims(any) []run.Key {
 		keys[i].Name = name
 	}
 	return keys
+}
+
+// nodesOfVolume returns the nodes of a volume's claim.
+func (c *Controller) nodesOfVolume(obj any) []run.Key {
+	v, ok := obj.(*corev1.PersistentVolume)
+	if !ok || v.Spec.ClaimRef == nil {
+		return nil
+	}
+	claim, err := c.claims.PersistentVolumeClaims(v.Spec.ClaimRef.Namespace).Get(v.Spec.ClaimRef.Name)
+	if err != nil {
+		return nil // its own event is yet to come
+	}
+	return c.nodesOfClaim(claim)
 }
 
 // nodesOfClaim returns the nodes of the pods that have a claim, once it is bound.

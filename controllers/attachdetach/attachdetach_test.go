@@ -107,3 +107,23 @@ func TestADriverThatChangesWakesTheNodesWithClaims(t *testing.T) {
 		t.Errorf("woken: %v", got)
 	}
 }
+
+// After a relist a claim may show as bound before its volume does.
+func TestAVolumeWakesTheNodesOfItsClaim(t *testing.T) {
+	factory := informers.NewSharedInformerFactory(fake.NewClientset(), 0)
+	c, err := attachdetach.New(component.Kit{Informers: factory}, attachdetach.Options{})
+	v, claim := claimed("team", "data")
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "team"}, Spec: corev1.PodSpec{NodeName: "n", Volumes: []corev1.Volume{{
+		VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim.Name}},
+	}}}}
+	core := factory.Core().V1()
+	if err = errors.Join(err, core.Pods().Informer().GetStore().Add(pod), core.PersistentVolumeClaims().Informer().GetStore().Add(claim)); err != nil {
+		t.Fatal(err)
+	}
+	volumes := slices.IndexFunc(c.Reads, func(s run.Source) bool {
+		return s.Informer.GetStore() == core.PersistentVolumes().Informer().GetStore()
+	})
+	if got := c.Reads[volumes].Keys(v); !slices.Equal(got, []run.Key{{Name: "n"}}) {
+		t.Errorf("woken: %v", got)
+	}
+}

@@ -18,10 +18,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+	appslisters "k8s.io/client-go/listers/apps/v1"
 	autoscalinglisters "k8s.io/client-go/listers/autoscaling/v2"
 	"k8s.io/client-go/rest"
-
-	appslisters "k8s.io/client-go/listers/apps/v1"
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/controllers/pods"

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	appslisters "k8s.io/client-go/listers/apps/v1"
 	corelisters "k8s.io/client-go/listers/core/v1"
@@ -100,8 +101,12 @@ func (c *Controller) keysOfOwner(obj any) (keys []run.Key) {
 	if !ok || err != nil {
 		return nil
 	}
-	for _, p := range c.pods.ListSelected(owner.Namespace, selector) {
-		keys = append(keys, c.keysOfPod(p)...)
+	selected := c.pods.ListSelected(owner.Namespace, selector)
+	for _, p := range selected {
+		if keys = append(keys, c.keysOfPod(p)...); len(keys) > 4*len(selected) { // budgets overlap: pods times budgets would be too many
+			all, _ := c.budgets.PodDisruptionBudgets(owner.Namespace).List(labels.Everything()) // a lister over a store never fails
+			return run.KeysOf(all)
+		}
 	}
 	return slices.Compact(keys)
 }

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 )
@@ -116,7 +117,7 @@ func (q *queue) newHandler(ctx context.Context, s Source) cache.ResourceEventHan
 	return cache.ResourceEventHandlerFuncs{
 		AddFunc: add,
 		UpdateFunc: func(before, after any) {
-			if s.Changed != nil && !s.Changed(before, after) {
+			if s.Changed != nil && !isReplaced(before, after) && !s.Changed(before, after) {
 				return
 			}
 			add(after)
@@ -126,6 +127,13 @@ func (q *queue) newHandler(ctx context.Context, s Source) cache.ResourceEventHan
 		},
 		DeleteFunc: add,
 	}
+}
+
+// isReplaced reports whether an update is a deletion and a creation, which an informer that lists again shows as one.
+func isReplaced(before, after any) bool {
+	a, ok := before.(metav1.Object)
+	b, ok2 := after.(metav1.Object)
+	return ok && ok2 && a.GetUID() != b.GetUID()
 }
 
 // processNextItem reconciles one key; it returns false when the workqueue has

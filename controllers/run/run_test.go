@@ -307,3 +307,24 @@ func TestAPacedKeyTakesABurstOfChangesTogether(t *testing.T) {
 		}
 	})
 }
+
+// An informer that lists again shows a deletion and a creation as one update.
+func TestAnObjectThatWasReplacedHasAlwaysChanged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, calls := fake.NewClientset(configMap("a", "1")), &seen{}
+		start(t, run.Config{Controllers: []run.Controller{{
+			Name: "x", Reads: []run.Source{{Informer: source(t, client), Changed: func(_, _ any) bool { return false }}},
+			Reconcile: func(_ context.Context, k run.Key) (time.Duration, error) {
+				calls.add(k.Name)
+				return 0, nil
+			},
+		}}}, nil)
+		wait(t, "the first reconcile", func() bool { return calls.get("a") == 1 })
+		other := configMap("a", "2")
+		other.UID = "other"
+		if _, err := client.CoreV1().ConfigMaps("default").Update(t.Context(), other, metav1.UpdateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		wait(t, "a reconcile of the new object", func() bool { return calls.get("a") == 2 })
+	})
+}
