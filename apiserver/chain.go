@@ -3,7 +3,9 @@ package apiserver
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -60,7 +62,7 @@ func (s *Server) buildHandlerChain(api http.Handler, c *genericapiserver.Config)
 	h = s.reportAuthenticatedClients(h)
 	h = genericapifilters.WithAuthentication(h, c.Authentication.Authenticator,
 		unauthorized, c.Authentication.APIAudiences, c.Authentication.RequestHeaderConfig)
-	h = genericapifilters.WithWarningRecorder(h)
+	h = s.abortStalled(genericapifilters.WithWarningRecorder(h))
 	h = genericapifilters.WithRequestDeadline(h, s.audit.Backend, s.audit.Policy, c.LongRunningFunc, c.Serializer, c.RequestTimeout)
 	h = s.endStreams(h, c.LongRunningFunc)
 	if s.cfg.GoawayChance > 0 {
@@ -72,6 +74,40 @@ func (s *Server) buildHandlerChain(api http.Handler, c *genericapiserver.Config)
 	h = genericapifilters.WithRequestInfo(h, c.RequestInfoResolver)
 	h = genericapifilters.WithRequestReceivedTimestamp(h)
 	return oldversions.Rename(s.audit.WithInit(genericfilters.WithPanicRecovery(h, c.RequestInfoResolver)))
+}
+
+// abortStalled fails the reads and writes of a request that has outlived its deadline. They do not heed its context: a
+// client that stops sending or receiving would keep its seats and its list for ever.
+func (s *Server) abortStalled(h http.Handler) http.Handler {
+	const grace = 5 * time.Second // for the answer that tells of the timeout
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		deadline, isBounded := r.Context().Deadline()
+		if !isBounded || s.mayBecomeStream(r) {
+			h.ServeHTTP(w, r)
+			return
+		}
+		aborted := make(chan struct{})
+		timer := time.AfterFunc(time.Until(deadline)+grace, func() {
+			defer close(aborted)
+			c := http.NewResponseController(w)
+			_, _ = c.SetWriteDeadline(deadline), c.SetReadDeadline(deadline) // a client in this process has none
+		})
+		defer func() {
+			if !timer.Stop() {
+				<-aborted // w must not be used after its handler
+			}
+		}()
+		h.ServeHTTP(w, r)
+	})
+}
+
+// mayBecomeStream reports whether a request is for one of Config.Handlers, which relay and send images, or asks to
+// upgrade its connection at a subresource: the API servers of others have such under any name.
+func (s *Server) mayBecomeStream(r *http.Request) bool {
+	if info, ok := genericapirequest.RequestInfoFrom(r.Context()); ok && info.IsResourceRequest {
+		return info.Subresource != "" && r.ContentLength == 0 && r.Header.Get("Upgrade") != ""
+	}
+	return slices.ContainsFunc(s.cfg.Handlers, func(h Handler) bool { return strings.HasPrefix(r.URL.Path, h.Path) })
 }
 
 // withLatencyTrackers has the library measure what a request takes of its own,

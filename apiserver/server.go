@@ -180,7 +180,7 @@ func (s *Server) serveListener(ctx context.Context) error {
 		IdleTimeout:       90 * time.Second,
 		MaxHeaderBytes:    maxHeader,
 		ErrorLog:          newHTTPErrorLog(s.cfg.Log),
-		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: maxFrame},
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: maxFrame, WriteByteTimeout: s.cfg.RequestTimeout},
 		TLSConfig:         s.newTLSConfig(),
 	}
 	if s.cfg.WrapListener != nil {

@@ -67,8 +67,6 @@ func StoreError(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, store.ErrNoQuorum):
-		// Without Retry-After: client-go would repeat for a minute in
-		// silence, and the user is better told at once.
 		return outageError(http.StatusServiceUnavailable, metav1.StatusReasonServiceUnavailable, store.ErrNoQuorum, err)
 	case errors.Is(err, store.ErrNoSpace):
 		return outageError(http.StatusInsufficientStorage, metav1.StatusReasonInternalError, store.ErrNoSpace, err)
@@ -99,11 +97,15 @@ const (
 
 // outageError returns the status of a request that no quorum could serve. Its
 // message is for the person at the terminal: it names the peers at fault, not
-// what the store tried.
+// what the store tried. It has Retry-After only if no peer is at fault: client-go
+// would repeat for a minute in silence, and the user is better told at once.
 func outageError(code int32, reason metav1.StatusReason, kind, err error) error {
 	st := metav1.Status{Status: metav1.StatusFailure, Code: code, Reason: reason, Message: kind.Error()}
 	if o, ok := errors.AsType[*store.Outage](err); ok {
 		st.Message, st.Details = o.Error(), &metav1.StatusDetails{}
+		if o.Voters > 0 && o.Available() == o.Voters && !errors.Is(err, store.ErrUnknown) {
+			st.Details.RetryAfterSeconds = 1
+		}
 		for _, peer := range o.Unreachable {
 			st.Details.Causes = append(st.Details.Causes, metav1.StatusCause{Type: causeSilent, Message: peer})
 		}

@@ -25,6 +25,9 @@ func TestOnlyWhatChangedNothingIsRetried(t *testing.T) {
 		{"a write under way when the peer stopped", errors.Join(store.ErrClosed, store.ErrUnknown), http.StatusGatewayTimeout, 0},
 		{"a write that met a full disk", errors.Join(store.ErrUnknown, store.ErrNoSpace), http.StatusInsufficientStorage, 0},
 		{"no quorum", errors.Join(store.ErrUnknown, store.ErrNoQuorum), http.StatusServiceUnavailable, 0},
+		{"a slow election", &store.Outage{Kind: store.ErrNoQuorum, Voters: 3}, http.StatusServiceUnavailable, 1},
+		{"a write that was sent before it", errors.Join(store.ErrUnknown, &store.Outage{Kind: store.ErrNoQuorum, Voters: 3}), http.StatusServiceUnavailable, 0},
+		{"a leader out of reach", &store.Outage{Kind: store.ErrNoQuorum, Voters: 3, Unreachable: []string{"a"}}, http.StatusServiceUnavailable, 0},
 		{"a peer that had stopped before", store.ErrClosed, http.StatusServiceUnavailable, 1},
 		{"a full queue", store.ErrOverloaded, http.StatusTooManyRequests, 1},
 	} {

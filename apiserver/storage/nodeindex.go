@@ -3,6 +3,7 @@ package storage
 import (
 	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"sync"
 
@@ -51,7 +52,7 @@ func (s *Storage) listKeysOnNode(ctx context.Context, view store.View, node stri
 	defer x.mu.Unlock()
 	if view.Revision() < x.rev {
 		changed, err := s.listChangedKeys(ctx, view.Revision(), x.rev)
-		return changed.Union(x.keys[node]), err
+		return changed.Union(x.listKeys(node)), err
 	}
 	changed, err := s.listChangedKeys(ctx, x.rev, view.Revision())
 	if err != nil {
@@ -65,14 +66,16 @@ func (s *Storage) listKeysOnNode(ctx context.Context, view store.View, node stri
 		x.removeKey(key)
 		if e := view.Get(key); e != nil {
 			on, err := s.readNode(ctx, e, attrs)
-			if err != nil {
+			if _, isCorrupt := errors.AsType[*CorruptError](err); isCorrupt {
+				on = anyNode
+			} else if err != nil {
 				return nil, err
 			}
 			x.addKey(key, on)
 		}
 	}
 	x.rev = view.Revision()
-	return x.keys[node].Clone(), nil
+	return x.listKeys(node), nil
 }
 
 // listChangedKeys returns at least the keys that were written after one revision and up to another.
@@ -97,6 +100,13 @@ func (s *Storage) listChangedKeys(ctx context.Context, after, through store.Revi
 		after = reached
 	}
 	return keys, nil
+}
+
+// anyNode is where objects are that cannot be read: each list meets them, and names them in its error.
+const anyNode = "*"
+
+func (x *nodeIndex) listKeys(node string) sets.Set[string] {
+	return x.keys[node].Union(x.keys[anyNode])
 }
 
 func (x *nodeIndex) addKey(key, node string) {

@@ -195,6 +195,30 @@ func TestAListOfOneNodeCostsAsMuchAmongTenThousandPods(t *testing.T) {
 	}
 }
 
+func TestAnUnreadablePodIsNamedWithoutReadingAllOthersAgain(t *testing.T) {
+	f := setup(t)
+	for i := range 100 {
+		f.movePod(t.Context(), t, fmt.Sprint(i), fmt.Sprint(i))
+	}
+	var spoil store.Op
+	for e := range f.mem.Local().Ascend("/", "/") {
+		spoil = store.Op{Key: e.Key, Value: e.Value[:len(e.Value)/2]}
+	}
+	if _, err := f.mem.Propose(t.Context(), store.Txn{Ops: []store.Op{spoil}}); err != nil {
+		t.Fatal(err)
+	}
+	looked := &atomic.Int64{}
+	for range 2 {
+		looked.Store(0)
+		if err := f.GetList(t.Context(), "/pods/", selectPods("spec.nodeName=7", "", looked), &example.PodList{}); err == nil {
+			t.Error("the list does not tell of the pod")
+		}
+	}
+	if looked.Load() != 1 {
+		t.Errorf("the second list looked at %d pods", looked.Load())
+	}
+}
+
 func TestTheHistoryKeepsNoFormerVersionDecoded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, looked := setup(t), &atomic.Int64{}
