@@ -26,7 +26,7 @@ func (b *bench) reportKinds(ctx context.Context, l *lab) error {
 		b.report.addFigure("kinds", "RSS "+when, float64(u.rss)/1024, "MiB", "")
 		return err
 	}
-	if err := reportRSS("of a new peer"); err != nil {
+	if err := errors.Join(sleep.For(ctx, time.Minute), reportRSS("of a peer, a minute after its start")); err != nil {
 		return err
 	}
 	var reads loadResult

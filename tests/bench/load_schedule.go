@@ -56,7 +56,7 @@ func (o loadOptions) createNodes(ctx context.Context) (loadResult, error) {
 	}), nil
 }
 
-// workload is one of those of upstream's scheduler_perf, by its name there.
+// workload is modelled on the one of upstream's scheduler_perf that has its name.
 type workload struct {
 	name string
 	pods int

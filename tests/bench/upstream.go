@@ -73,8 +73,8 @@ func (u *upstream) startAll(ctx context.Context) error {
 		"clientConnection: {qps: 100000, burst: 100000, kubeconfig: " + file("kubeconfig") + "}"
 	return errors.Join(os.WriteFile(file("scheduler.yaml"), []byte(unlimited), 0o600),
 		u.startProgram(ctx, "kube-scheduler", "--config", file("scheduler.yaml"), "--secure-port=0"),
-		// The nodes have no kubelets.
-		u.startProgram(ctx, "kube-controller-manager", append(client, "--controllers=*,-node-lifecycle-controller", "--root-ca-file", file("apiserver.crt"))...))
+		// The nodes have no kubelets. The controller of TTLs, which Skein lacks, would write to each while the scheduler is timed.
+		u.startProgram(ctx, "kube-controller-manager", append(client, "--controllers=*,-node-lifecycle-controller,-ttl-controller", "--root-ca-file", file("apiserver.crt"))...))
 }
 
 func findFreePorts(ctx context.Context, count int) (ports []string, _ error) {

@@ -62,31 +62,40 @@ func versusMain(ctx context.Context, args []string) error {
 	fs.StringVar(&v.programs, "upstream", "build/versus", "directory of upstream's programs; empty: Skein alone")
 	fs.DurationVar(&v.each, "each", 3*time.Second, "length of each load")
 	rounds, page := fs.Int("rounds", 5, "how often each is measured"), fs.String("page", "", "Markdown file whose table is replaced")
-	only := fs.String("only", "api,three,scheduler,large,memory", "sections to run, by commas")
+	sections := []string{"api", "three", "scheduler", "large", "memory"}
+	only := fs.String("only", strings.Join(sections, ","), "sections to run, by commas")
 	if err := fs.Parse(args); err != nil {
 		return fmt.Errorf("parse flags: %w", err)
 	}
 	v.only = strings.Split(*only, ",")
+	for _, name := range v.only {
+		if !slices.Contains(sections, name) {
+			return fmt.Errorf("no section %q: want some of %v", name, sections)
+		}
+	}
 	load := loadAverage()
-	for round := range *rounds {
-		_, _ = fmt.Fprintf(os.Stderr, "round %d of %d\n", round+1, *rounds)
+	failed := v.measureAll(ctx, *rounds) // what was measured before is printed all the same
+	var table strings.Builder
+	v.writeTable(&table)
+	_, _ = fmt.Fprintf(&table, "\nSkein %s, %s; %d cores, load average %s before; `-rounds %d -each %v -only %s`.\n",
+		describeCommit(ctx), time.Now().Format(time.DateOnly), runtime.NumCPU(), load, *rounds, v.each, *only)
+	if _, err := io.WriteString(os.Stdout, table.String()); err != nil || failed != nil || *page == "" {
+		return errors.Join(failed, err)
+	}
+	return replaceBetweenMarks(*page, "<!-- versus -->\n", table.String())
+}
+
+func (v *versus) measureAll(ctx context.Context, rounds int) error {
+	for round := range rounds {
+		_, _ = fmt.Fprintf(os.Stderr, "round %d of %d\n", round+1, rounds)
 		if err := v.runRound(ctx); err != nil {
 			return err
 		}
 	}
 	if v.wantsAny("memory") {
-		if err := v.compareMemory(ctx); err != nil {
-			return err
-		}
+		return v.compareMemory(ctx)
 	}
-	var table strings.Builder
-	v.writeTable(&table)
-	_, _ = fmt.Fprintf(&table, "\nSkein %s, %s; %d cores, load average %s before. Medians of %d rounds; memory is of one.\n",
-		describeCommit(ctx), time.Now().Format(time.DateOnly), runtime.NumCPU(), load, *rounds)
-	if _, err := io.WriteString(os.Stdout, table.String()); err != nil || *page == "" {
-		return err
-	}
-	return replaceBetweenMarks(*page, "<!-- versus -->\n", table.String())
+	return nil
 }
 
 func (v *versus) runRound(ctx context.Context) error {
@@ -97,7 +106,7 @@ func (v *versus) runRound(ctx context.Context) error {
 	}
 	if v.wantsAny("three") {
 		err := v.withLab(ctx, 3, func(ctx context.Context, l *lab) error {
-			t := &trial{versus: v, cluster: l, err: sleep.For(ctx, 15*time.Second)} // see runOnBoth
+			t := &trial{versus: v, cluster: l, err: sleep.For(ctx, settling)}
 			t.warmUp(ctx)
 			t.measureCreates(ctx, threePeers)
 			return t.err
@@ -112,8 +121,10 @@ func (v *versus) runRound(ctx context.Context) error {
 	return nil
 }
 
-// runOnBoth measures a new upstream cluster, and then a new mesh of one. That waits beside it: a daemon gives back
-// the memory of its start after 15 s, and sets its collector's pace only then.
+// settling is when a new daemon gives back the memory of its start, and sets its collector's pace.
+const settling = 15 * time.Second
+
+// runOnBoth measures a new upstream cluster, and when that has ended a new mesh of one.
 func (v *versus) runOnBoth(ctx context.Context, measure func(*trial, context.Context)) error {
 	run := func(ctx context.Context, c cluster) error {
 		_, isUpstream := c.(*upstream)
@@ -122,11 +133,14 @@ func (v *versus) runOnBoth(ctx context.Context, measure func(*trial, context.Con
 		measure(t, ctx)
 		return t.err
 	}
+	if v.programs != "" {
+		if err := withUpstream(ctx, v.programs, run); err != nil {
+			return fmt.Errorf("upstream: %w", err)
+		}
+	}
 	return v.withLab(ctx, 1, func(ctx context.Context, l *lab) error {
-		if v.programs != "" {
-			if err := withUpstream(ctx, v.programs, run); err != nil {
-				return fmt.Errorf("upstream: %w", err)
-			}
+		if err := sleep.For(ctx, settling); err != nil {
+			return err
 		}
 		return run(ctx, l)
 	})
@@ -147,6 +161,9 @@ func (t *trial) runLoad(ctx context.Context, args ...string) (res loadResult) {
 }
 
 func (t *trial) recordValue(what, goal string, value float64) {
+	if t.err != nil {
+		return
+	}
 	i := slices.IndexFunc(t.rows, func(c *comparison) bool { return c.what == what })
 	if i < 0 {
 		i, t.rows = len(t.rows), append(t.rows, &comparison{what: what, goal: goal, lessIsBetter: !strings.Contains(what, "/s")})
@@ -182,20 +199,26 @@ func (t *trial) measureAPI(ctx context.Context) {
 		t.recordValue(what+", ms", "2.5", t.runLoad(ctx, list...).P50)
 		t.recordValue(what+" with gzip, ms", "2", t.runLoad(ctx, append(list, "-gzip")...).P50)
 	}
-	res := t.runLoad(ctx, "-kind", "watch", "-workers", strconv.Itoa(watchers), "-count", "15", "-limit", "2m")
-	t.recordValue("1,000 watchers, from create to event, p50 ms", "2", res.P50)
+	res := t.runLoad(ctx, "-kind", "watch", "-workers", strconv.Itoa(watchers), "-count", "50", "-limit", "2m")
+	t.recordValue("1,000 watchers in JSON, from create to event, p50 ms", "2", res.P50)
 	t.recordValue("the same, p99 ms", "2", res.P99)
 }
 
 func (t *trial) fillNamespace(ctx context.Context, name string, count int) {
-	t.runLoad(ctx, "-kind", "fill", "-namespace", name, "-count", strconv.Itoa(count), "-workers", strconv.Itoa(fillWorkers), "-limit", fillWithin)
+	t.createAll(ctx, count, "-kind", "fill", "-namespace", name, "-workers", strconv.Itoa(fillWorkers))
+}
+
+// createAll runs a load that must make count objects.
+func (t *trial) createAll(ctx context.Context, count int, args ...string) {
+	res := t.runLoad(ctx, append(args, "-count", strconv.Itoa(count), "-limit", fillWithin)...)
+	t.err = checkComplete(res, t.err, count)
 }
 
 func (t *trial) measureScheduler(ctx context.Context) {
 	schedule := func(workload string, pods int, more ...string) loadResult {
 		return t.runLoad(ctx, append([]string{"-kind", "schedule", "-name", workload, "-count", strconv.Itoa(pods), "-workers", "32", "-limit", "5m"}, more...)...)
 	}
-	t.runLoad(ctx, "-kind", "nodes", "-count", "1000", "-workers", "16", "-limit", fillWithin)
+	t.createAll(ctx, 1000, "-kind", "nodes", "-workers", "16")
 	res := schedule("SchedulingBasic", 100, "-workers", "1")
 	t.recordValue("one pod, from create to bound, p50 ms", "2.4", res.P50)
 	t.recordValue("one pod, p99 ms", "2.4", res.P99)
@@ -203,7 +226,7 @@ func (t *trial) measureScheduler(ctx context.Context) {
 	if !t.wantsAny("large") {
 		return
 	}
-	t.runLoad(ctx, "-kind", "nodes", "-count", "5000", "-workers", "16", "-limit", fillWithin)
+	t.createAll(ctx, 5000, "-kind", "nodes", "-workers", "16")
 	for _, workload := range listWorkloads() {
 		t.recordValue("pods/s, 5,000 nodes, "+workload.name, "", schedule(workload.name, workload.pods).ratePerSecond())
 	}
@@ -213,18 +236,19 @@ func (t *trial) measureScheduler(ctx context.Context) {
 func (v *versus) compareMemory(ctx context.Context) error {
 	const objects = 50_000
 	compare := func(ctx context.Context, all ...*trial) (errs error) {
-		record := func(t *trial, what, goal string) {
+		record := func(t *trial, when, goal string) {
 			u, err := t.readUsage(ctx)
-			t.recordValue(what, goal, float64(u.rss)/1024)
+			t.recordValue("RSS "+when+", MiB", goal, float64(u.rss)/1024)
+			t.recordValue("anonymous memory "+when+", MiB", "", float64(u.anon)/1024)
 			errs = errors.Join(errs, t.err, err)
 		}
 		for _, t := range all {
 			t.fillNamespace(ctx, "held", objects)
-			record(t, "RSS when 50,000 objects are written, MiB", "2")
+			record(t, "after writing 50,000 objects", "2")
 		}
 		errs = errors.Join(errs, sleep.For(ctx, atRest))
 		for _, t := range all {
-			record(t, "RSS with them at rest, MiB", "4")
+			record(t, atRest.String()+" later", "4")
 		}
 		return errs
 	}
