@@ -31,8 +31,9 @@ type evictionManager struct {
 	imagesReadAt  time.Time  // the last image garbage collection
 	lastEvicted   *podWorker // nil if none has been evicted
 	lastEvictedAt time.Time
-	hasSpare      bool // the spare file has been made
-	podsLimited   bool // all pods together have their limits
+	survey        *diskSurvey // nil: none is under way, or waits to be read
+	hasSpare      bool        // the spare file has been made
+	podsLimited   bool        // all pods together have their limits
 	// sparesPods is set while pods that were started without a common limit do not fit into
 	// it: an upgrade must not end them. Only the machine's own memory counts then.
 	sparesPods bool

@@ -99,6 +99,7 @@ func (n *nodeSyncer) runtimeName() string {
 // run syncs the node until ctx ends.
 func (n *nodeSyncer) run(ctx context.Context) {
 	defer n.waitForCheck()
+	defer n.evictions.waitForSurvey()
 	var last string
 	started := false
 	for {

@@ -3,11 +3,9 @@ package kubelet
 import (
 	"context"
 	"fmt"
-	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -32,14 +30,14 @@ func (r *evictionManager) reclaimResources(ctx context.Context, short []pressure
 	if len(short) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
 	s := short[0]
 	signal := s.Threshold.Signal
 	r.recordNodeEvent(nodestatus.Event{
 		Type: corev1.EventTypeWarning, Reason: "EvictionThresholdMet", Message: fmt.Sprintf("Attempting to reclaim %s", signal.Resource()),
 	})
 	if signal.Condition() == corev1.NodeDiskPressure {
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
 		if all, err := r.listImages(ctx); err == nil {
 			now := time.Now()
 			r.images.Record(all, now)
@@ -105,14 +103,14 @@ func (r *evictionManager) chooseGrace(t pressure.Threshold) time.Duration {
 
 // measurePods returns how much of the short resource each running pod uses,
 // without pods that are already evicted. It fills workers with the workers of
-// these pods.
+// these pods. It returns none while their files are being measured.
 func (r *evictionManager) measurePods(ctx context.Context, signal pressure.Signal, workers map[types.UID]*podWorker) ([]pressure.Usage, error) {
 	for _, w := range r.k.workers.listWorkers() {
 		if w.isInRuntime() && !w.orphan && !w.isEvicted() {
 			workers[w.uid] = w
 		}
 	}
-	used := map[types.UID]map[string]int64{}
+	var used map[types.UID]map[string]int64
 	switch signal.Condition() {
 	case corev1.NodeMemoryPressure, corev1.NodePIDPressure:
 		var err error
@@ -120,8 +118,8 @@ func (r *evictionManager) measurePods(ctx context.Context, signal pressure.Signa
 			return nil, err
 		}
 	default:
-		for uid, w := range workers {
-			used[uid] = map[string]int64{"": r.measureDiskUsage(ctx, w, signal)}
+		if used = r.pollDiskUsage(ctx, signal, workers); used == nil || ctx.Err() != nil {
+			return nil, nil
 		}
 	}
 	var out []pressure.Usage
@@ -138,6 +136,8 @@ func (r *evictionManager) measurePods(ctx context.Context, signal pressure.Signa
 // readRuntimeUsage returns the memory or the number of processes of each pod by
 // container, from the runtime's statistics. The whole pod has the key "".
 func (r *evictionManager) readRuntimeUsage(ctx context.Context, signal pressure.Signal) (map[types.UID]map[string]int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
 	l, err := r.k.runtime.ListPodSandboxStats(ctx, &runtimeapi.ListPodSandboxStatsRequest{
 		Filter: &runtimeapi.PodSandboxStatsFilter{LabelSelector: map[string]string{cri.LabelNode: r.k.cfg.NodeName}},
 	})
@@ -158,68 +158,6 @@ func (r *evictionManager) readRuntimeUsage(ctx context.Context, signal pressure.
 		out[types.UID(p.GetAttributes().GetMetadata().GetUid())] = by
 	}
 	return out, nil
-}
-
-// measureDiskUsage returns the bytes, or inodes, that a pod has on disk:
-// writable layers, logs and emptyDir volumes.
-func (r *evictionManager) measureDiskUsage(ctx context.Context, w *podWorker, signal pressure.Signal) int64 {
-	inodes := signal.Resource() != corev1.ResourceEphemeralStorage
-	sum := int64(0)
-	if l, err := r.k.runtime.ListContainerStats(ctx, &runtimeapi.ListContainerStatsRequest{
-		Filter: &runtimeapi.ContainerStatsFilter{LabelSelector: map[string]string{cri.LabelPodUID: string(w.uid)}},
-	}); err == nil {
-		mountinfo := readLine("/proc/self/mountinfo")
-		for _, c := range l.Stats {
-			bytes, files := measureDir(ctx, findWritableLayer(mountinfo, c.GetAttributes().GetId())) // the runtime's figures may be old
-			if inodes {
-				sum += max(files, int64(c.GetWritableLayer().GetInodesUsed().GetValue()))
-			} else {
-				sum += max(bytes, int64(c.GetWritableLayer().GetUsedBytes().GetValue()))
-			}
-		}
-	}
-	for _, dir := range []string{
-		r.k.specNode().PodLogDir(w.currentPod()), filepath.Join(r.k.volumes.PodDir(w.uid), "volumes", "kubernetes.io~empty-dir"),
-	} {
-		bytes, files := measureDir(ctx, dir)
-		if inodes {
-			sum += files
-		} else {
-			sum += bytes
-		}
-	}
-	return sum
-}
-
-// measureDir counts bytes and files below dir on dir's own file system. Files
-// that vanish meanwhile are not counted.
-func measureDir(ctx context.Context, dir string) (bytes, files int64) {
-	var root *syscall.Stat_t
-	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if ctx.Err() != nil {
-			return fs.SkipAll
-		}
-		if err != nil {
-			return nil //nolint:nilerr // it has vanished
-		}
-		info, err := d.Info()
-		if err != nil {
-			return nil //nolint:nilerr // likewise
-		}
-		st, ok := info.Sys().(*syscall.Stat_t)
-		switch {
-		case !ok:
-			return nil
-		case root == nil:
-			root = st
-		case st.Dev != root.Dev && d.IsDir():
-			return fs.SkipDir // a volume in memory takes no disk
-		}
-		files++
-		bytes += st.Blocks * 512
-		return nil
-	})
-	return bytes, files
 }
 
 // evictPod makes the state machine end the pod with the status reason Evicted.

@@ -1,6 +1,8 @@
 package kubelet
 
 import (
+	"errors"
+	"os"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -8,9 +10,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"skein.dev/skein/kubelet/cgroup"
+	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/lifecycle"
 	"skein.dev/skein/kubelet/pressure"
+	"skein.dev/skein/kubelet/volume"
 )
 
 // running gives the node a pod that requests memory, with its sandbox and
@@ -94,5 +99,35 @@ func TestPodsAreEvictedOneAfterTheOther(t *testing.T) {
 	}
 	if why := far.evicted; why.Reason != lifecycle.ReasonEvicted || why.OwnFault {
 		t.Errorf("the reason is %+v", why)
+	}
+}
+
+func TestASlowSurveyOfTheDiskHoldsUpNothingAndBlamesNobody(t *testing.T) {
+	a := newActing(t)
+	k := a.w.k
+	k.cfg.RootDir, k.cfg.LogDir, k.volumes, k.cgroups = t.TempDir(), t.TempDir(), &volume.Set{}, &cgroup.Tree{}
+	k.node = newNodeSyncer(&k.cfg, k.runtime)
+	configfile.SetDefaults(&k.cfg.Settings)
+	modest, hungry, writer := a.running("modest", "1Mi"), a.running("hungry", "1Mi"), a.running("writer", "1Mi")
+	a.runtime.Use("hungry", 50<<20)
+	m, err := newEvictionManager(k)
+	if err = errors.Join(err, os.WriteFile(k.specNode().PodLogDir(writer.pod), make([]byte, 1<<20), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	reclaim := func(signal pressure.Signal) {
+		m.reclaimResources(a.ctx, []pressure.Short{{Threshold: pressure.Threshold{Signal: signal, Amount: 1 << 60}}})
+	}
+	release := a.runtime.HoldStats()
+	if reclaim(pressure.NodeDisk); m.lastEvicted != nil {
+		t.Fatalf("%s was evicted before any pod was measured", m.lastEvicted.podName())
+	}
+	if reclaim(pressure.Memory); !hungry.isEvicted() {
+		t.Error("no memory was reclaimed meanwhile")
+	}
+	hungry.sandboxes = nil
+	release()
+	m.waitForSurvey()
+	if reclaim(pressure.NodeDisk); !writer.isEvicted() || modest.isEvicted() {
+		t.Errorf("%s was evicted last, want the writer", m.lastEvicted.podName())
 	}
 }

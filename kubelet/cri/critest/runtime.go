@@ -32,7 +32,8 @@ import (
 type Runtime struct {
 	runtimeapi.UnimplementedRuntimeServiceServer
 	runtimeapi.UnimplementedImageServiceServer
-	server *grpc.Server
+	server    *grpc.Server
+	statsGate sync.RWMutex // locked by HoldStats
 
 	mu         sync.Mutex // guards the fields below
 	next       int

@@ -64,9 +64,17 @@ func (r *Runtime) ListPodSandboxStats(_ context.Context, q *runtimeapi.ListPodSa
 	return out, nil
 }
 
+// HoldStats has ListContainerStats wait until release is called.
+func (r *Runtime) HoldStats() (release func()) {
+	r.statsGate.Lock()
+	return r.statsGate.Unlock
+}
+
 // ListContainerStats tells which containers there are; they write nothing
 // beside their volumes.
 func (r *Runtime) ListContainerStats(_ context.Context, q *runtimeapi.ListContainerStatsRequest) (*runtimeapi.ListContainerStatsResponse, error) {
+	r.statsGate.RLock()
+	defer r.statsGate.RUnlock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := &runtimeapi.ListContainerStatsResponse{}
