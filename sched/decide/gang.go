@@ -80,7 +80,12 @@ func PreemptForGang(s *Snapshot, g Gang, seed uint64, budgets Budgets) GangPlan 
 
 // AwaitsVictims reports whether pods that were preempted for the gang are still ending.
 func (g Gang) AwaitsVictims(s *Snapshot) bool {
-	return slices.ContainsFunc(g.Pods, func(p *PodInfo) bool { return awaitsVictims(s, p, nil) })
+	return slices.ContainsFunc(g.Pods, func(p *PodInfo) bool {
+		return awaitsVictims(s, p, func(n *Node) bool {
+			r, _ := newFilters(s, p).filterNode(n) // other rules may be met by the rest of the gang
+			return r.Rule == RuleUnschedulable || r.Rule == RuleTaints || r.Rule == RuleAffinity
+		})
+	})
 }
 
 // listDomains returns the topology domains that the gang may go to, at least one; nil stands for

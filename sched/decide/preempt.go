@@ -60,7 +60,7 @@ func Preempt(s *Snapshot, p *PodInfo, d Decision, budgets Budgets) Preemption {
 	candidates, limit, indivisible := 0, p.profile().countCandidates(len(s.nodes)), s.listIndivisible(p)
 	for i := range walkNodes(len(d.Refusals), limit, uint64(hashLabel("", string(p.Object.UID)))) {
 		r := d.Refusals[i]
-		n := s.Node(r.Node)
+		n := s.findNodeAt(i, r.Node)
 		if n == nil || !mayPreemptionHelp(r) || isTooSmall(n) {
 			count[reasonNotHelpful]++
 			continue
@@ -90,17 +90,20 @@ func whyIneligible(s *Snapshot, p *PodInfo, refusals []Refusal) string {
 	if pp := p.Object.Spec.PreemptionPolicy; pp != nil && *pp == corev1.PreemptNever {
 		return "preemption: not eligible due to preemptionPolicy=Never."
 	}
-	if awaitsVictims(s, p, refusals) {
+	isClosed := func(n *Node) bool {
+		return slices.ContainsFunc(refusals, func(r Refusal) bool { return r.Node == n.Name && !mayPreemptionHelp(r) })
+	}
+	if awaitsVictims(s, p, isClosed) {
 		return "preemption: not eligible due to a terminating pod on the nominated node."
 	}
 	return ""
 }
 
 // awaitsVictims reports whether a preempted pod is still ending on the node that p is nominated for,
-// unless that refuses p for what no deletion changes.
-func awaitsVictims(s *Snapshot, p *PodInfo, refusals []Refusal) bool {
+// unless that is closed to p by what no deletion changes.
+func awaitsVictims(s *Snapshot, p *PodInfo, isClosed func(*Node) bool) bool {
 	for _, n := range s.nodes {
-		if !n.isNominatedFor(p) || slices.ContainsFunc(refusals, func(r Refusal) bool { return r.Node == n.Name && !mayPreemptionHelp(r) }) {
+		if !n.isNominatedFor(p) || isClosed(n) {
 			continue
 		}
 		for _, other := range n.pods {

@@ -67,10 +67,24 @@ func TestAPreemptorDoesNotWaitForANodeThatWasCordoned(t *testing.T) {
 	if got := preemptFor(c, "high", nil); got.Node != "" {
 		t.Errorf("while its victim ends it preempts on %s", got.Node)
 	}
+	gang := decide.Gang{Pods: []*decide.PodInfo{decide.NewPodInfo(newRankedPod("high", 1000))}}
+	if !gang.AwaitsVictims(c.Snapshot()) {
+		t.Error("a gang does not wait for its victim")
+	}
 	cordoned := node("n000", "z", "1")
 	cordoned.Spec.Unschedulable = true
 	c.SetNode(cordoned)
 	if got := preemptFor(c, "high", nil); got.Node != "n001" {
 		t.Errorf("got %+v, want the other node", got)
+	}
+	if gang.AwaitsVictims(c.Snapshot()) {
+		t.Error("a gang waits for a node that it cannot get")
+	}
+}
+
+func TestRefusingAPodAllocatesNothingForANode(t *testing.T) {
+	s, p := newFullCluster(10000, func(int) int32 { return 0 }).Snapshot(), decide.NewPodInfo(newRankedPod("late", 0))
+	if got := testing.AllocsPerRun(1, func() { decide.Pod(s, p, 1) }); got > 100 {
+		t.Errorf("%v allocations among 10,000 nodes", got)
 	}
 }

@@ -11,39 +11,37 @@ import (
 func resourceFilter(_ *Snapshot, p *PodInfo) filter {
 	req := p.Requests
 	others := slices.DeleteFunc(slices.Sorted(maps.Keys(req.Other)), p.profile().ignoresResource)
-	fits := func(n *Node) bool {
-		if n.used.Pods+1 > n.allocatable.Pods || isInsufficient(req.CPU, n.used.CPU, n.allocatable.CPU) ||
-			isInsufficient(req.Memory, n.used.Memory, n.allocatable.Memory) ||
-			isInsufficient(req.Ephemeral, n.used.Ephemeral, n.allocatable.Ephemeral) {
-			return false
-		}
-		for _, k := range others {
-			if isInsufficient(p.requestOn(n, k), n.used.Other[k], n.allocatable.Other[k]) {
-				return false
-			}
-		}
-		return true
+	otherReasons := make([]string, len(others))
+	for i, k := range others {
+		otherReasons[i] = reasonInsufficient + string(k)
 	}
+	var last []string // most nodes are refused as the one before was, and share its slice
 	return func(n *Node) []string {
-		if fits(n) {
-			return nil
-		}
-		var why []string
+		why := make([]string, 0, 4)
 		if n.used.Pods+1 > n.allocatable.Pods {
 			why = append(why, ReasonPods)
 		}
-		add := func(name corev1.ResourceName, want, used, have int64) {
-			if isInsufficient(want, used, have) {
-				why = append(why, reasonInsufficient+string(name))
+		if isInsufficient(req.CPU, n.used.CPU, n.allocatable.CPU) {
+			why = append(why, reasonInsufficient+string(corev1.ResourceCPU))
+		}
+		if isInsufficient(req.Memory, n.used.Memory, n.allocatable.Memory) {
+			why = append(why, reasonInsufficient+string(corev1.ResourceMemory))
+		}
+		if isInsufficient(req.Ephemeral, n.used.Ephemeral, n.allocatable.Ephemeral) {
+			why = append(why, reasonInsufficient+string(corev1.ResourceEphemeralStorage))
+		}
+		for i, k := range others {
+			if isInsufficient(p.requestOn(n, k), n.used.Other[k], n.allocatable.Other[k]) {
+				why = append(why, otherReasons[i])
 			}
 		}
-		add(corev1.ResourceCPU, req.CPU, n.used.CPU, n.allocatable.CPU)
-		add(corev1.ResourceMemory, req.Memory, n.used.Memory, n.allocatable.Memory)
-		add(corev1.ResourceEphemeralStorage, req.Ephemeral, n.used.Ephemeral, n.allocatable.Ephemeral)
-		for _, k := range others {
-			add(k, p.requestOn(n, k), n.used.Other[k], n.allocatable.Other[k])
+		if len(why) == 0 {
+			return nil
 		}
-		return why
+		if !slices.Equal(why, last) {
+			last = slices.Concat(why)
+		}
+		return last
 	}
 }
 

@@ -2,6 +2,7 @@ package decide
 
 import (
 	"iter"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -88,6 +89,9 @@ func (all activeFilters) findFeasible(s *Snapshot, p *PodInfo, seed uint64) (fea
 				return feasible, nil
 			}
 		case !isSample || len(feasible) == 0:
+			if len(refusals) == wanted { // probably none fits
+				refusals = slices.Grow(refusals, len(s.nodes)-wanted)
+			}
 			refusals = append(refusals, r)
 		}
 	}

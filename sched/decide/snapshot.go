@@ -78,6 +78,14 @@ func (s *Snapshot) Node(name string) *Node {
 	return s.nodes[i]
 }
 
+// findNodeAt is [Snapshot.Node] for one that probably has the index i.
+func (s *Snapshot) findNodeAt(i int, name string) *Node {
+	if i < len(s.nodes) && s.nodes[i].Name == name {
+		return s.nodes[i]
+	}
+	return s.Node(name)
+}
+
 func (s *Snapshot) findNode(name string) (int, bool) {
 	return slices.BinarySearchFunc(s.nodes, name, func(n *Node, name string) int { return strings.Compare(n.Name, name) })
 }
