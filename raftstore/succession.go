@@ -27,7 +27,9 @@ func (s *Store) replaceSilentLeader(ctx context.Context) {
 				if s.raft.State() == raft.Follower { // who stands for election is busy with that
 					s.callSuccessor(ctx)
 				}
-				wait = s.cfg.Timing.Heartbeat / 4 // it has this time to be elected
+				// It has this time to be elected. Its request for votes is a change of the leader, and told
+				// again for that it would give up the term that it has just won.
+				wait, changed = s.cfg.Timing.Heartbeat/4, nil
 			}
 			again = time.After(wait)
 		}

@@ -138,6 +138,31 @@ func TestDeadLeaderIsReplacedWithinTwoSeconds(t *testing.T) {
 	})
 }
 
+// A second election deposes the winner of the first, with the writes that it has taken. Raft's own
+// timers may cause one now and then.
+func TestADeadLeaderCostsOneElection(t *testing.T) {
+	scenario(t, 3, 3, func(t *testing.T, m *mesh) {
+		t.Helper()
+		const rounds = 8
+		readTerm := func() uint64 { return m.peers[m.leader()].running().Status().Term }
+		first := readTerm()
+		m.fabric.setLatency(5 * time.Millisecond) // slower than the disks: a second TimeoutNow comes after the vote
+		for range rounds {
+			for _, p := range m.peers {
+				p.drive.setSync(time.Millisecond)
+			}
+			l := m.leader()
+			m.killPeer(l)
+			time.Sleep(3 * time.Second)
+			m.startPeer(l)
+			m.waitForAgreement()
+		}
+		if got := readTerm() - first; got > rounds+3 {
+			t.Errorf("%d deaths cost %d terms", rounds, got)
+		}
+	})
+}
+
 func TestPlannedRestartHandsOver(t *testing.T) {
 	scenario(t, 3, 3, func(t *testing.T, m *mesh) {
 		t.Helper()
