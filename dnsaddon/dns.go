@@ -90,10 +90,10 @@ func New(c Config) (*DNS, error) {
 	}
 	c.setDefaults()
 	d := &DNS{cfg: c, log: c.Kit.Log, counts: newRequestMetrics()}
-	x := newIndex()
+	x := &index{}
 	d.resolver = &resolver{
 		zone:    &zone{domain: c.Domain, ttl: c.TTL, servers: c.Addresses, index: x},
-		imports: &zone{domain: clusterset.Domain, ttl: c.TTL, servers: c.Addresses, index: newIndex(), ofImports: true},
+		imports: &zone{domain: clusterset.Domain, ttl: c.TTL, servers: c.Addresses, index: &index{}, ofImports: true},
 		forward: newForwarder(c.CacheEntries),
 	}
 	d.resolver.forward.counts = d.counts

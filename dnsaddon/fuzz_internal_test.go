@@ -22,7 +22,7 @@ func FuzzQuestions(f *testing.F) {
 		}
 		f.Add(raw)
 	}
-	x := newIndex()
+	x := &index{}
 	r := &resolver{
 		zone:    &zone{domain: "cluster.local.", ttl: 5, servers: []netip.Addr{netip.MustParseAddr("10.96.0.10")}, index: x},
 		imports: &zone{domain: "clusterset.local.", ttl: 5, index: x},

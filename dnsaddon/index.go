@@ -1,10 +1,9 @@
 package dnsaddon
 
 import (
-	"hash/maphash"
 	"maps"
 	"net/netip"
-	"sync/atomic"
+	"sync"
 )
 
 // serviceRecords has the names and addresses of one service. It is immutable.
@@ -26,55 +25,26 @@ type port struct {
 	host           string // name below the service; empty: the service itself
 }
 
-const shardCount = 256
+// syncMap is a [sync.Map] with types: it is read without a lock, and a write copies nothing.
+type syncMap[K comparable, V any] struct{ all sync.Map }
 
-// shardedMap is a map that can be read without a lock while one goroutine
-// writes. A write copies one shard, a small part of the map.
-type shardedMap[K comparable, V any] struct {
-	seed   maphash.Seed
-	shards [shardCount]atomic.Pointer[map[K]V]
-}
-
-func newShardedMap[K comparable, V any]() *shardedMap[K, V] {
-	return &shardedMap[K, V]{seed: maphash.MakeSeed()}
-}
-
-func (t *shardedMap[K, V]) shardOf(k K) *atomic.Pointer[map[K]V] {
-	return &t.shards[maphash.Comparable(t.seed, k)%shardCount]
-}
-
-func (t *shardedMap[K, V]) getValue(k K) (V, bool) {
-	m := t.shardOf(k).Load()
-	if m == nil {
-		var zero V
-		return zero, false
-	}
-	v, ok := (*m)[k]
+func (m *syncMap[K, V]) getValue(k K) (V, bool) {
+	found, _ := m.all.Load(k)
+	v, ok := found.(V)
 	return v, ok
 }
 
-// updateShard replaces the shard of k by a copy to which change was applied.
-func (t *shardedMap[K, V]) updateShard(k K, change func(map[K]V)) {
-	s := t.shardOf(k)
-	next := map[K]V{}
-	if old := s.Load(); old != nil {
-		next = maps.Clone(*old)
-	}
-	change(next)
-	s.Store(&next)
-}
+func (m *syncMap[K, V]) setValue(k K, v V) { m.all.Store(k, v) }
 
-func (t *shardedMap[K, V]) setValue(k K, v V) { t.updateShard(k, func(m map[K]V) { m[k] = v }) }
-
-func (t *shardedMap[K, V]) removeKey(k K) { t.updateShard(k, func(m map[K]V) { delete(m, k) }) }
+func (m *syncMap[K, V]) removeKey(k K) { m.all.Delete(k) }
 
 // index has the names of the cluster. Any goroutine may read it without locks;
 // one writes it.
 type index struct {
-	services   *shardedMap[string, *serviceRecords]    // "name.namespace"
-	namespaces *shardedMap[string, int]                // number of services by namespace
-	reverse    *shardedMap[netip.Addr, namesByService] // names by address, for PTR records
-	pods       *shardedMap[netip.Addr, podOwner]       // by their addresses
+	services   syncMap[string, *serviceRecords]    // "name.namespace"
+	namespaces syncMap[string, int]                // number of services by namespace
+	reverse    syncMap[netip.Addr, namesByService] // names by address, for PTR records
+	pods       syncMap[netip.Addr, podOwner]       // by their addresses
 }
 
 // namesByService has the reverse names of an address by the key of the service
@@ -86,15 +56,6 @@ type namesByService map[string]string
 type podOwner struct {
 	pod       string // "namespace/name"
 	namespace string
-}
-
-func newIndex() *index {
-	return &index{
-		services:   newShardedMap[string, *serviceRecords](),
-		namespaces: newShardedMap[string, int](),
-		reverse:    newShardedMap[netip.Addr, namesByService](),
-		pods:       newShardedMap[netip.Addr, podOwner](),
-	}
 }
 
 func (x *index) getService(name, namespace string) *serviceRecords {
@@ -166,22 +127,17 @@ func reverseNames(e *serviceRecords) map[netip.Addr]string {
 // setReverseName sets the name that a service gives to an address; an empty name
 // removes it.
 func (x *index) setReverseName(a netip.Addr, key, name string) {
-	x.reverse.updateShard(a, func(m map[netip.Addr]namesByService) {
-		c := maps.Clone(m[a])
-		if c == nil {
-			c = namesByService{}
-		}
-		if name == "" {
-			delete(c, key)
-		} else {
-			c[key] = name
-		}
-		if len(c) == 0 {
-			delete(m, a)
-		} else {
-			m[a] = c
-		}
-	})
+	old, _ := x.reverse.getValue(a) // readers may have it
+	names := namesByService{}
+	maps.Copy(names, old)
+	if names[key] = name; name == "" {
+		delete(names, key)
+	}
+	if len(names) == 0 {
+		x.reverse.removeKey(a)
+	} else {
+		x.reverse.setValue(a, names)
+	}
 }
 
 // setPod notes which pod has an address.
