@@ -1,11 +1,14 @@
 package daemon
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"log/slog"
+	"regexp"
 
 	containerdlog "github.com/containerd/log"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/klog/v2" //nolint:depguard // the libraries log with klog; this is where it is led into slog
 )
 
@@ -43,9 +46,26 @@ func LeadLibraryLog(dataDir string, w io.Writer) error {
 		l = max(l, slog.LevelWarn)
 	}
 	log := slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: l}))
+	if l != slog.LevelDebug {
+		utilruntime.ErrorHandlers = skipGoneClients(utilruntime.ErrorHandlers)
+	}
 	klog.SetSlogLogger(log.With("component", "library"))
 	if err := containerdlog.SetLevel("error"); err != nil { // it tells each pull that a registry has not
 		return fmt.Errorf("quiet containerd's client: %w", err)
 	}
 	return nil
+}
+
+// skipGoneClients keeps from the handlers that a client has not waited for its answer: the API's library
+// makes three errors of that, and no human has to act. It has only their text.
+func skipGoneClients(handlers []utilruntime.ErrorHandler) []utilruntime.ErrorHandler {
+	gone := regexp.MustCompile(`^apiserver (was unable to write|received an error) .*: (http2: stream closed|client disconnected|the reader is gone)$`)
+	return []utilruntime.ErrorHandler{func(ctx context.Context, err error, msg string, more ...any) {
+		if err != nil && gone.MatchString(err.Error()) {
+			return
+		}
+		for _, handle := range handlers {
+			handle(ctx, err, msg, more...)
+		}
+	}}
 }
