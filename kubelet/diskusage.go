@@ -20,41 +20,44 @@ const (
 	surveyWorkers = 4
 	// surveyWait bounds how long the node's status, and evictions for memory, wait for a survey.
 	surveyWait = time.Second
-	// podSurveyTimeout is each pod's own: one with millions of files must not leave others unmeasured.
-	podSurveyTimeout = time.Minute
+	// A pod may take half of what is left of surveyTime, and minPodTime in any case: those with millions of
+	// files neither leave others unmeasured nor put off the eviction.
+	surveyTime, minPodTime = time.Minute, time.Second
+	// maxSurveyAge is reached when another resource was shorter meanwhile.
+	maxSurveyAge = 5 * time.Minute
 )
 
-// diskSurvey measures the files of all pods, which may take minutes.
+// diskSurvey measures the files of all pods beside the node's loop.
 type diskSurvey struct {
-	resource corev1.ResourceName
-
-	done    chan struct{} // closed when the fields below are final
-	used    map[types.UID]map[string]int64
-	endedAt time.Time
+	resource  corev1.ResourceName
+	startedAt time.Time
+	cancel    context.CancelFunc
+	done      chan struct{}                  // closed when used is final
+	used      map[types.UID]map[string]int64 // as readRuntimeUsage returns it
 }
 
-// pollDiskUsage returns what each pod has on disk, under the key "". While that is being measured, which ends with
-// ctx, it returns nil.
-func (r *evictionManager) pollDiskUsage(ctx context.Context, signal pressure.Signal, workers map[types.UID]*podWorker) map[types.UID]map[string]int64 {
-	for {
-		if r.survey == nil {
-			r.survey = r.startSurvey(ctx, signal, workers)
-		}
-		s := r.survey
-		select {
-		case <-s.done:
-		case <-time.After(surveyWait):
-			return nil
-		}
-		// One that nobody has waited for is of an earlier shortage.
-		if r.survey = nil; s.resource == signal.Resource() && time.Since(s.endedAt) < 3*nodePeriod {
-			return s.used
-		}
+// pollSurvey returns a survey that began within the shortage, once. It returns nil while that is under way,
+// which ends with ctx.
+func (r *evictionManager) pollSurvey(ctx context.Context, short pressure.Short, workers map[types.UID]*podWorker) *diskSurvey {
+	s, signal := r.survey, short.Threshold.Signal
+	if s == nil || s.resource != signal.Resource() || s.startedAt.Before(short.Since) || time.Since(s.startedAt) > maxSurveyAge {
+		r.stopSurvey()
+		s = r.startSurvey(ctx, signal, workers)
+		r.survey = s
 	}
+	select {
+	case <-s.done:
+		if r.stopSurvey(); ctx.Err() == nil { // else it was cut short
+			return s
+		}
+	case <-time.After(surveyWait):
+	}
+	return nil
 }
 
 func (r *evictionManager) startSurvey(ctx context.Context, signal pressure.Signal, workers map[types.UID]*podWorker) *diskSurvey {
-	s := &diskSurvey{resource: signal.Resource(), done: make(chan struct{}), used: map[types.UID]map[string]int64{}}
+	s := &diskSurvey{resource: signal.Resource(), startedAt: time.Now(), done: make(chan struct{}), used: map[types.UID]map[string]int64{}}
+	ctx, s.cancel = context.WithCancel(ctx)
 	go func() {
 		defer close(s.done)
 		var pods errgroup.Group
@@ -63,22 +66,23 @@ func (r *evictionManager) startSurvey(ctx context.Context, signal pressure.Signa
 			used := map[string]int64{}
 			s.used[uid] = used
 			pods.Go(func() error {
-				ctx, cancel := context.WithTimeout(ctx, podSurveyTimeout)
+				ctx, cancel := context.WithTimeout(ctx, max((surveyTime-time.Since(s.startedAt))/2, minPodTime))
 				defer cancel()
 				used[""] = r.measureDiskUsage(ctx, w, signal)
 				return nil
 			})
 		}
 		_ = pods.Wait() // none fails
-		s.endedAt = time.Now()
 	}()
 	return s
 }
 
-// waitForSurvey returns when no survey is under way.
-func (r *evictionManager) waitForSurvey() {
+// stopSurvey ends the survey, if there is one, and forgets it.
+func (r *evictionManager) stopSurvey() {
 	if r.survey != nil {
+		r.survey.cancel()
 		<-r.survey.done
+		r.survey = nil
 	}
 }
 

@@ -94,7 +94,7 @@ const hastyPeriod = time.Second
 // chooseWait returns the time until the next observation: the node's period, or less while a
 // resource is being used up or freed.
 func (r *evictionManager) chooseWait() time.Duration {
-	if r.isEvicting(podCleanupTimeout) {
+	if r.survey != nil || r.isEvicting(podCleanupTimeout) {
 		return hastyPeriod
 	}
 	return max(r.monitor.TimeLeft(nodePeriod), hastyPeriod)

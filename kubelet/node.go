@@ -99,7 +99,7 @@ func (n *nodeSyncer) runtimeName() string {
 // run syncs the node until ctx ends.
 func (n *nodeSyncer) run(ctx context.Context) {
 	defer n.waitForCheck()
-	defer n.evictions.waitForSurvey()
+	defer n.evictions.stopSurvey()
 	var last string
 	started := false
 	for {

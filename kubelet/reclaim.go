@@ -28,6 +28,7 @@ const podCleanupTimeout = 30 * time.Second
 // observation shows whether it was enough.
 func (r *evictionManager) reclaimResources(ctx context.Context, short []pressure.Short) {
 	if len(short) == 0 {
+		r.stopSurvey()
 		return
 	}
 	s := short[0]
@@ -53,7 +54,7 @@ func (r *evictionManager) reclaimResources(ctx context.Context, short []pressure
 		return // its resources are not free yet
 	}
 	workers := map[types.UID]*podWorker{}
-	usages, err := r.measurePods(ctx, signal, workers)
+	usages, measuredAt, err := r.measurePods(ctx, s, workers)
 	if err != nil {
 		r.k.log.WarnContext(ctx, "pod usage not read, no pod is evicted", "err", err)
 		return
@@ -63,7 +64,7 @@ func (r *evictionManager) reclaimResources(ctx context.Context, short []pressure
 		r.k.log.DebugContext(ctx, "resource runs short, but there is no pod to evict", "resource", string(signal.Resource()), "available", s.Sample.Available)
 		return
 	}
-	if !r.isStillShort(s) || mayBeInnocent(s, u, time.Now()) {
+	if !r.isStillShort(s) || mayBeInnocent(s, u, measuredAt) {
 		return
 	}
 	r.lastEvicted, r.lastEvictedAt = workers[u.Pod.UID], time.Now()
@@ -101,10 +102,11 @@ func (r *evictionManager) chooseGrace(t pressure.Threshold) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// measurePods returns how much of the short resource each running pod uses,
+// measurePods returns how much of the short resource each running pod uses, and as of when,
 // without pods that are already evicted. It fills workers with the workers of
 // these pods. It returns none while their files are being measured.
-func (r *evictionManager) measurePods(ctx context.Context, signal pressure.Signal, workers map[types.UID]*podWorker) ([]pressure.Usage, error) {
+func (r *evictionManager) measurePods(ctx context.Context, short pressure.Short, workers map[types.UID]*podWorker) ([]pressure.Usage, time.Time, error) {
+	signal, at := short.Threshold.Signal, time.Now()
 	for _, w := range r.k.workers.listWorkers() {
 		if w.isInRuntime() && !w.orphan && !w.isEvicted() {
 			workers[w.uid] = w
@@ -115,12 +117,14 @@ func (r *evictionManager) measurePods(ctx context.Context, signal pressure.Signa
 	case corev1.NodeMemoryPressure, corev1.NodePIDPressure:
 		var err error
 		if used, err = r.readRuntimeUsage(ctx, signal); err != nil {
-			return nil, err
+			return nil, at, err
 		}
 	default:
-		if used = r.pollDiskUsage(ctx, signal, workers); used == nil || ctx.Err() != nil {
-			return nil, nil
+		s := r.pollSurvey(ctx, short, workers)
+		if s == nil {
+			return nil, at, nil
 		}
+		used, at = s.used, s.startedAt
 	}
 	var out []pressure.Usage
 	for uid, w := range workers {
@@ -130,7 +134,7 @@ func (r *evictionManager) measurePods(ctx context.Context, signal pressure.Signa
 		u.Requested = request.Value()
 		out = append(out, u)
 	}
-	return out, nil
+	return out, at, nil
 }
 
 // readRuntimeUsage returns the memory or the number of processes of each pod by

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -114,8 +115,9 @@ func TestASlowSurveyOfTheDiskHoldsUpNothingAndBlamesNobody(t *testing.T) {
 	if err = errors.Join(err, os.WriteFile(k.specNode().PodLogDir(writer.pod), make([]byte, 1<<20), 0o600)); err != nil {
 		t.Fatal(err)
 	}
+	var since time.Time
 	reclaim := func(signal pressure.Signal) {
-		m.reclaimResources(a.ctx, []pressure.Short{{Threshold: pressure.Threshold{Signal: signal, Amount: 1 << 60}}})
+		m.reclaimResources(a.ctx, []pressure.Short{{Threshold: pressure.Threshold{Signal: signal, Amount: 1 << 60}, Sample: pressure.Sample{Available: 1<<60 - 1}, Since: since}})
 	}
 	release := a.runtime.HoldStats()
 	if reclaim(pressure.NodeDisk); m.lastEvicted != nil {
@@ -126,8 +128,17 @@ func TestASlowSurveyOfTheDiskHoldsUpNothingAndBlamesNobody(t *testing.T) {
 	}
 	hungry.sandboxes = nil
 	release()
-	m.waitForSurvey()
+	<-m.survey.done
 	if reclaim(pressure.NodeDisk); !writer.isEvicted() || modest.isEvicted() {
 		t.Errorf("%s was evicted last, want the writer", m.lastEvicted.podName())
+	}
+
+	// Figures of an earlier shortage do not count.
+	writer.sandboxes = nil
+	m.survey = m.startSurvey(a.ctx, pressure.NodeDisk, nil)
+	<-m.survey.done
+	m.survey.used[modest.uid], since = map[string]int64{"": 1 << 30}, time.Now()
+	if reclaim(pressure.NodeDisk); modest.isEvicted() {
+		t.Error("a pod was evicted for files that it has deleted")
 	}
 }

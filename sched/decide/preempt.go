@@ -103,12 +103,12 @@ func whyIneligible(s *Snapshot, p *PodInfo, refusals []Refusal) string {
 // unless that is closed to p by what no deletion changes.
 func awaitsVictims(s *Snapshot, p *PodInfo, isClosed func(*Node) bool) bool {
 	for _, n := range s.nodes {
-		if !n.isNominatedFor(p) || isClosed(n) {
+		if !n.isNominatedFor(p) {
 			continue
 		}
 		for _, other := range n.pods {
 			if other.Priority < p.Priority && other.Object.DeletionTimestamp != nil && isPreempted(other.Object) {
-				return true
+				return !isClosed(n)
 			}
 		}
 	}
