@@ -44,11 +44,9 @@ func LeadLibraryLog(dataDir string, w io.Writer) error {
 	// are news, unless the operator asks for all.
 	if l != slog.LevelDebug {
 		l = max(l, slog.LevelWarn)
-	}
-	log := slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: l}))
-	if l != slog.LevelDebug {
 		utilruntime.ErrorHandlers = skipGoneClients(utilruntime.ErrorHandlers)
 	}
+	log := slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: l}))
 	klog.SetSlogLogger(log.With("component", "library"))
 	if err := containerdlog.SetLevel("error"); err != nil { // it tells each pull that a registry has not
 		return fmt.Errorf("quiet containerd's client: %w", err)
@@ -56,8 +54,8 @@ func LeadLibraryLog(dataDir string, w io.Writer) error {
 	return nil
 }
 
-// skipGoneClients keeps from the handlers that a client has not waited for its answer: the API's library
-// makes three errors of that, and no human has to act. It has only their text.
+// skipGoneClients drops the errors about a client that has not waited for its answer: no human has to act.
+// The API's library does not wrap their cause, so they are matched by their text.
 func skipGoneClients(handlers []utilruntime.ErrorHandler) []utilruntime.ErrorHandler {
 	gone := regexp.MustCompile(`^apiserver (was unable to write|received an error) .*: (http2: stream closed|client disconnected|the reader is gone)$`)
 	return []utilruntime.ErrorHandler{func(ctx context.Context, err error, msg string, more ...any) {

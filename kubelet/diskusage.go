@@ -130,7 +130,7 @@ func measureDir(ctx context.Context, dir string) (bytes, files int64) {
 		}
 		info, err := d.Info()
 		if err != nil {
-			return nil //nolint:nilerr // likewise
+			return nil //nolint:nilerr // it has vanished since its directory was read
 		}
 		st, ok := info.Sys().(*syscall.Stat_t)
 		switch {

@@ -31,7 +31,7 @@ type evictionManager struct {
 	imagesReadAt  time.Time  // the last image garbage collection
 	lastEvicted   *podWorker // nil if none has been evicted
 	lastEvictedAt time.Time
-	survey        *diskSurvey // nil: none is under way, or waits to be read
+	survey        *diskSurvey // under way or not yet read; else nil
 	hasSpare      bool        // the spare file has been made
 	podsLimited   bool        // all pods together have their limits
 	// sparesPods is set while pods that were started without a common limit do not fit into

@@ -34,7 +34,7 @@ type Refusal struct {
 // filter returns the reasons why a node does not fit, nil if it does. The slice
 // is shared. Preemption and nominations pass copies of the snapshot's nodes with
 // other pods on them (Node.original is set): then the result must be that of a
-// cluster in which the node had these pods.
+// cluster in which the node had these pods. A filter is not safe for concurrent use.
 type filter func(*Node) []string
 
 // rule corresponds to a filter plugin of upstream. newFilter does once what
@@ -108,6 +108,7 @@ func Pod(s *Snapshot, p *PodInfo, seed uint64) Decision {
 }
 
 // NewJudge returns a function that gives the reasons why a node of s does not fit p, nil if it does.
+// The slice is shared, and the function is not safe for concurrent use.
 func NewJudge(s *Snapshot, p *PodInfo) func(*Node) []string {
 	own := *s
 	own.tallies = &tallies{} // the function may be called after later snapshots were asked

@@ -153,7 +153,7 @@ func TestADeadLeaderCostsOneElection(t *testing.T) {
 			}
 			l := m.leader()
 			m.killPeer(l)
-			time.Sleep(3 * time.Second)
+			time.Sleep(3 * time.Second) // simulated: for the election, and for a second one if there is any
 			m.startPeer(l)
 			m.waitForAgreement()
 		}
