@@ -41,7 +41,7 @@ packages=(
 )
 foreign=()
 if [[ ${1:-} == vm ]]; then
-	packages+=(qemu-system-x86)
+	packages+=(qemu-system-x86 qemu-system-arm qemu-utils qemu-user-static mmdebstrap openssh-client e2fsprogs genisoimage)
 elif [[ ${1:-} == browser ]]; then
 	packages+=(chromium fonts-inter)
 elif [[ ${1:-} == syslog ]]; then
