@@ -1,6 +1,7 @@
 package cni
 
 import (
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -40,6 +41,14 @@ type vethPair struct {
 func hostName(o Owner) string {
 	sum := sha256.Sum256([]byte(o.Container + "/" + o.Interface))
 	return LinkPrefix + hex.EncodeToString(sum[:6])
+}
+
+// newMAC returns a random, locally administered unicast address.
+func newMAC() net.HardwareAddr {
+	mac := make(net.HardwareAddr, 6)
+	_, _ = rand.Read(mac) // it never fails
+	mac[0] = mac[0]&^1 | 2
+	return mac
 }
 
 // gatewayFor returns the pod's next hop for the address family of a. The address
@@ -82,8 +91,11 @@ func (p *vethPair) createLinks() error {
 		return err
 	}
 	la := netlink.NewLinkAttrs()
-	la.Name, la.MTU, la.Flags = p.host, p.mtu, net.FlagUp
-	veth := &netlink.Veth{LinkAttrs: la, PeerName: p.pod, PeerNamespace: netlink.NsFd(int(target))}
+	// The addresses are part of the request that creates the pair. udev replaces one that the kernel
+	// chose, a moment after the neighbour entries below have been made from it.
+	p.hostMAC, p.podMAC = newMAC(), newMAC()
+	la.Name, la.MTU, la.Flags, la.HardwareAddr = p.host, p.mtu, net.FlagUp, p.hostMAC
+	veth := &netlink.Veth{LinkAttrs: la, PeerName: p.pod, PeerHardwareAddr: p.podMAC, PeerNamespace: netlink.NsFd(int(target))}
 	if p.mtu > 0 {
 		veth.PeerMTU = uint32(p.mtu)
 	}
@@ -94,7 +106,6 @@ func (p *vethPair) createLinks() error {
 	if err != nil {
 		return fmt.Errorf("find veth %s: %w", p.host, err)
 	}
-	p.hostMAC = host.Attrs().HardwareAddr
 	if err := errors.Join(p.distrustLink(), limitRate(netlink.QdiscAdd, host, p.bandwidth.IngressRate)); err != nil {
 		return err
 	}
@@ -146,7 +157,6 @@ func (p *vethPair) configurePod(in *netlink.Handle) error {
 	if err != nil {
 		return fmt.Errorf("find %s in the pod: %w", p.pod, err)
 	}
-	p.podMAC = l.Attrs().HardwareAddr
 	if err := limitRate(in.QdiscAdd, l, p.bandwidth.EgressRate); err != nil {
 		return err
 	}
