@@ -23,20 +23,19 @@ type savedImage struct {
 	Layers   []string
 }
 
-// Images adds a tar file with some images of the one at from, which is in the form of `docker save`.
+// PickImages returns a tar file with some images of the one at from, which is in the form of `docker save`.
 // They are named without registry and tag. Their layers are not compressed: in the guest that would
 // take minutes to undo.
-func (t *Tree) Images(name, from string, images ...string) {
+func PickImages(from string, images ...string) (File, error) {
 	files, err := readArchive(from)
-	var out bytes.Buffer
+	var out strings.Builder
 	if err == nil {
 		err = writeImages(&out, files, images)
 	}
 	if err != nil {
-		t.keepError(fmt.Errorf("take images of %s: %w", from, err))
-		return
+		return File{}, fmt.Errorf("take images of %s: %w", from, err)
 	}
-	t.Bytes(name, 0o644, out.Bytes())
+	return File{Text: out.String()}, nil
 }
 
 // readArchive returns the files in a tar file by their names.
