@@ -11,6 +11,7 @@ const (
 disable_root: false
 ssh_genkeytypes: [ed25519]
 manage_etc_hosts: localhost
+locale: false
 users: [{name: root, ssh_authorized_keys: [%q]}]
 `
 	networkConfig = `version: 2
@@ -18,6 +19,8 @@ ethernets:
   lan:
     match: {macaddress: %q}
     set-name: eth0
+    accept-ra: false
+    link-local: []
     addresses: [%s/24]
     routes: [{to: 0.0.0.0/0, via: %[3]s}]
     nameservers: {addresses: [%[3]s]}
