@@ -37,11 +37,12 @@ packages=(
 	iproute2 nftables   # tests compare with what ip and nft print
 	util-linux          # tests enter namespaces with nsenter
 	xfsprogs            # volumes with xfs, and copies that share their blocks
+	udev                # tests give pods their links beside udevd
 	ca-certificates git # the Go modules, the version
 )
 foreign=()
 if [[ ${1:-} == vm ]]; then
-	packages+=(qemu-system-x86 qemu-system-arm qemu-utils qemu-user-static mmdebstrap openssh-client e2fsprogs genisoimage)
+	packages+=(qemu-system-x86 qemu-system-arm qemu-utils qemu-user-static mmdebstrap openssh-client e2fsprogs nbdkit)
 elif [[ ${1:-} == browser ]]; then
 	packages+=(chromium fonts-inter)
 elif [[ ${1:-} == syslog ]]; then
