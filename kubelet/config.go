@@ -104,6 +104,9 @@ type Config struct {
 	// Isolate returns once the network policies hold for a pod, whose status has its
 	// addresses; nil if somebody else enforces them.
 	Isolate func(ctx context.Context, pod *corev1.Pod) error
+	// NotReady returns why the Node, given as the API has it, must not be Ready although the runtime
+	// works, or nil. It must not block. It is asked again whenever the Node changes, and may be nil.
+	NotReady func(*corev1.Node) error
 	// AllowStart returns when a container of the pod may start here, and fails while it may
 	// not: the pod must not run twice, and may run elsewhere. Nil: all may start at once.
 	AllowStart func(context.Context, *corev1.Pod) error

@@ -334,6 +334,9 @@ func (n *nodeSyncer) setNodeStatus(node *corev1.Node) {
 	system := n.machine.info
 	system.KubeletVersion = n.cfg.Version
 	notReady := n.state.notReadyReason(time.Now())
+	if notReady == nil && n.cfg.NotReady != nil {
+		notReady = n.cfg.NotReady(node)
+	}
 	if n.shuttingDown.Load() {
 		notReady = errShuttingDown
 	}
