@@ -43,10 +43,11 @@ var allowed = map[string][]string{
 	"daemon": {
 		"api", "identity", "link", "network", "guard", "raftstore", "gossip", "apiserver", "logs",
 		"sched", "controllers", "engine", "kubelet", "proxy", "policy", "ingress", "dnsaddon", "localdisk", "upgrade", "backup",
-		"monitor", "dashboard", "cloud", "manifests", "clusterset",
+		"monitor", "dashboard", "cloud", "manifests", "clusterset", "internal",
 	},
+	"internal": {"api", "identity"}, // identity: the head of a backup has the keys
 	"lab":      {"api"},
-	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "backup", "daemon", "upgrade", "dashboard", "cloud"}, // daemon: only its Config, which the flags fill; cloud: the lab is served as one
+	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "backup", "daemon", "upgrade", "dashboard", "cloud", "internal"}, // daemon: only its Config, which the flags fill; cloud: the lab is served as one
 	"cmd":      {"cli", "daemon", "engine", "guard", "network"},
 	"tests":    {"api", "lab"},
 	"examples": {},

@@ -11,8 +11,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"k8s.io/kubectl/pkg/util/term"
-
-	"skein.dev/skein/daemon"
 )
 
 // helpWidth is the width of the flags' help where there is no terminal.
@@ -94,7 +92,7 @@ func groupFlags(all *pflag.FlagSet) []flagGroup {
 			return
 		}
 		title := groups[0].title
-		if given := f.Annotations[daemon.FlagGroup]; len(given) > 0 {
+		if given := f.Annotations[flagGroupAnnotation]; len(given) > 0 {
 			title = given[0]
 		}
 		i := slices.IndexFunc(groups, func(g flagGroup) bool { return g.title == title })

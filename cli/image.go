@@ -8,15 +8,10 @@ import (
 	"io"
 	"os"
 	"strings"
-	"time"
 
-	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/grpclog"
 
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/daemon"
-	"skein.dev/skein/engine"
 )
 
 func newImage(c Config) *cobra.Command {
@@ -25,35 +20,8 @@ func newImage(c Config) *cobra.Command {
 	return cmd
 }
 
-// openEngine opens the container engine of the peer that this machine is.
-func (p *ownPeerFlags) openEngine(ctx context.Context) (*engine.Engine, error) {
-	cfg, err := p.loadPeer()
-	if err != nil {
-		return nil, err
-	}
-	e, err := daemon.ContainerEngine(cfg)
-	if err != nil {
-		return nil, err
-	}
-	silenceGRPC()
-	ctx, cancel := context.WithTimeout(ctx, engineWithin)
-	defer cancel()
-	if err = e.Probe(ctx); err == nil {
-		return e, nil
-	}
-	if e.Embedded() {
-		return nil, hint.Add(fmt.Errorf("the container engine of %s does not run: %w", cfg.Name, err), "`skein start --detach` starts it")
-	}
-	return nil, hint.Add(fmt.Errorf("the container engine at %s does not answer: %w", cfg.RuntimeEndpoint, err), "start it")
-}
-
-// silenceGRPC keeps gRPC from writing its own lines: its errors say the same.
-func silenceGRPC() {
-	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
-}
-
-// engineWithin bounds the first question to the container engine.
-const engineWithin = 5 * time.Second
+// importer loads the images of a tar file and returns their names.
+type importer = func(context.Context, io.Reader) ([]string, error)
 
 func newImageImport(c Config) *cobra.Command {
 	var at ownPeerFlags
@@ -68,11 +36,10 @@ func newImageImport(c Config) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			load := c.importOnMesh
 			if here || cmd.Flags().Changed("data-dir") {
-				e, err := at.openEngine(cmd.Context())
-				if err != nil {
+				var err error
+				if load, err = at.findImporter(cmd.Context()); err != nil {
 					return err
 				}
-				load = e.Import
 			}
 			return c.importFiles(cmd.Context(), args, load)
 		},
@@ -83,7 +50,7 @@ func newImageImport(c Config) *cobra.Command {
 }
 
 // importFiles loads each file and prints the names of its images.
-func (c Config) importFiles(ctx context.Context, files []string, load func(context.Context, io.Reader) ([]string, error)) error {
+func (c Config) importFiles(ctx context.Context, files []string, load importer) error {
 	for _, path := range files {
 		names, err := c.importFile(ctx, path, load)
 		for _, name := range names {
@@ -99,7 +66,7 @@ func (c Config) importFiles(ctx context.Context, files []string, load func(conte
 	return nil
 }
 
-func (c Config) importFile(ctx context.Context, path string, load func(context.Context, io.Reader) ([]string, error)) ([]string, error) {
+func (c Config) importFile(ctx context.Context, path string, load importer) ([]string, error) {
 	if path == "-" {
 		in := bufio.NewReader(c.Streams.In)
 		if _, err := in.Peek(1); errors.Is(err, io.EOF) {
@@ -114,108 +81,4 @@ func (c Config) importFile(ctx context.Context, path string, load func(context.C
 	}
 	defer func() { _ = f.Close() }() // only read
 	return load(ctx, f)
-}
-
-func newImageList(c Config) *cobra.Command {
-	var at ownPeerFlags
-	var out output
-	cmd := &cobra.Command{
-		Use: "list", Aliases: []string{"ls"},
-		Short: "List the images that this machine's engine has",
-		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := out.checkFormat(); err != nil {
-				return err
-			}
-			e, err := at.openEngine(cmd.Context())
-			if err != nil {
-				return err
-			}
-			images, err := e.List(cmd.Context())
-			if err != nil {
-				return err
-			}
-			return out.writeResult(c.Streams.Out, images, func(w io.Writer) { writeImages(w, images) })
-		},
-	}
-	at.addFlag(cmd.Flags())
-	out.addFlag(cmd.Flags())
-	return cmd
-}
-
-func writeImages(w io.Writer, images []engine.Image) {
-	_, _ = fmt.Fprintln(w, "NAME\tID\tSIZE")
-	for _, i := range images {
-		id := strings.TrimPrefix(i.ID, "sha256:")
-		names := strings.Join(i.Names, ",")
-		if names == "" {
-			names = "<none>"
-		}
-		_, _ = fmt.Fprintf(w, "%s\t%s\t%s\n", names, id[:min(12, len(id))], units.HumanSize(float64(i.Size)))
-	}
-}
-
-func newImagePull(c Config) *cobra.Command {
-	var at ownPeerFlags
-	cmd := &cobra.Command{
-		Use:   "pull IMAGE...",
-		Short: "Have this machine's engine get images from their registries",
-		Args:  cobra.MinimumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			e, err := at.openEngine(cmd.Context())
-			if err != nil {
-				return err
-			}
-			for _, name := range args {
-				_, _ = fmt.Fprintf(c.Streams.ErrOut, "pulling %s\n", name)
-				id, err := e.Pull(cmd.Context(), name, func(p engine.Progress) {
-					_, _ = fmt.Fprintf(c.Streams.ErrOut, "  %s of %s\n", units.HumanSize(float64(p.Have)), units.HumanSize(float64(p.Total)))
-				})
-				if err != nil {
-					return hintPull(err)
-				}
-				_, _ = fmt.Fprintln(c.Streams.Out, id)
-			}
-			return nil
-		},
-	}
-	at.addFlag(cmd.Flags())
-	return cmd
-}
-
-func hintPull(err error) error {
-	if errors.Is(err, engine.ErrNotServed) {
-		return hint.Add(err, "check name and tag; a private image is pulled for pods that name imagePullSecrets")
-	}
-	return hint.Add(err, "if this machine does not reach the registry: `docker save IMAGE | skein image import -` on one that does")
-}
-
-func newImageRemove(c Config) *cobra.Command {
-	var at ownPeerFlags
-	cmd := &cobra.Command{
-		Use: "rm IMAGE...", Aliases: []string{"remove", "delete"},
-		Short: "Remove images, by name or ID, from this machine's engine",
-		Args:  cobra.MinimumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			e, err := at.openEngine(cmd.Context())
-			if err != nil {
-				return err
-			}
-			for _, name := range args {
-				removed, err := e.Remove(cmd.Context(), name)
-				switch {
-				case errors.Is(err, engine.ErrNoImage):
-					return hint.Add(err, "`skein image list` shows those that this machine has, with their full names")
-				case errors.Is(err, engine.ErrImageInUse):
-					return hint.Add(err, "it can go when no container on this machine is made of it")
-				case err != nil:
-					return err
-				}
-				_, _ = fmt.Fprintln(c.Streams.Out, strings.Join(append(removed.Names, removed.ID), "\n"))
-			}
-			return nil
-		},
-	}
-	at.addFlag(cmd.Flags())
-	return cmd
 }

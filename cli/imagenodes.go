@@ -109,3 +109,16 @@ func postImages(ctx context.Context, client kubernetes.Interface, node, name str
 	}
 	return names, nil
 }
+
+// judgeNode returns why a node is not Ready.
+func judgeNode(n *corev1.Node) error {
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue {
+			return nil
+		}
+		if c.Type == corev1.NodeReady {
+			return fmt.Errorf("node: %s", c.Message)
+		}
+	}
+	return errors.New("node: its kubelet has not reported yet")
+}

@@ -1,3 +1,5 @@
+//go:build linux && !clientonly
+
 package cli
 
 import (
@@ -19,11 +21,6 @@ import (
 // leaveWithin is the default bound for leaving the mesh, the pods' grace periods
 // included.
 const leaveWithin = 2 * time.Minute
-
-// stepPrinter returns a function that prints a line to stderr.
-func (c Config) stepPrinter() func(string) {
-	return func(line string) { _, _ = fmt.Fprintln(c.Streams.ErrOut, c.spellCommands(line)) }
-}
 
 func newStop(c Config) *cobra.Command {
 	var at ownPeerFlags

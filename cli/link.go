@@ -23,8 +23,6 @@ import (
 	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/status"
-	"skein.dev/skein/daemon"
-	"skein.dev/skein/link"
 )
 
 const usersUsage = "let that cluster have certificates made for its users; here they may do what is bound to them, and what all authenticated users may"
@@ -94,7 +92,7 @@ func parseInvitation(pods, addresses []string) (i clusterset.Invitation, err err
 	for _, text := range addresses {
 		at, err := netip.ParseAddrPort(text)
 		if a, plain := netip.ParseAddr(text); plain == nil {
-			at, err = netip.AddrPortFrom(a, link.DefaultPort), nil
+			at, err = netip.AddrPortFrom(a, defaultPort), nil
 		}
 		if err != nil {
 			return i, fmt.Errorf("address %q: want an IP address, with or without a port", text)
@@ -130,7 +128,7 @@ func newLinkAdd(c Config) *cobra.Command {
 			return (&output{}).writeResult(c.Streams.Out, links, func(w io.Writer) { printLinks(w, links, time.Now()) })
 		},
 	}
-	cmd.Flags().StringSliceVar(&pods, "pods", []string{daemon.DefaultConfig().ClusterCIDRs[0].String()}, "that cluster's ranges for pods, its --cluster-cidr; a token for others is refused")
+	cmd.Flags().StringSliceVar(&pods, "pods", []string{defaultPodRange}, "that cluster's ranges for pods, its --cluster-cidr; a token for others is refused")
 	cmd.Flags().StringVar(&token.text, "token", "", "the token itself; --token-file keeps it out of the shell's history")
 	cmd.Flags().StringVar(&token.file, "token-file", "", "file with the token; - is the standard input")
 	cmd.Flags().BoolVar(&users, "users", false, usersUsage)

@@ -1,3 +1,5 @@
+//go:build linux && !clientonly
+
 package cli
 
 import (
@@ -163,19 +165,6 @@ func (w *startWatcher) isReady(ctx context.Context) bool {
 		w.last = judgeNode(&now)
 	}
 	return w.last == nil
-}
-
-// judgeNode returns why a node is not Ready.
-func judgeNode(n *corev1.Node) error {
-	for _, c := range n.Status.Conditions {
-		if c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue {
-			return nil
-		}
-		if c.Type == corev1.NodeReady {
-			return fmt.Errorf("node: %s", c.Message)
-		}
-	}
-	return errors.New("node: its kubelet has not reported yet")
 }
 
 // readProgress observes the daemon: whether a part fails, and how much CPU time it has

@@ -196,3 +196,8 @@ func (c Config) printError(err error) {
 		_, _ = fmt.Fprintf(w, "hint: %s\n", c.spellCommands(text))
 	}
 }
+
+// stepPrinter returns a function that prints a line to stderr.
+func (c Config) stepPrinter() func(string) {
+	return func(line string) { _, _ = fmt.Fprintln(c.Streams.ErrOut, c.spellCommands(line)) }
+}

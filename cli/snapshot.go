@@ -16,9 +16,8 @@ import (
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/api/setting"
 	"skein.dev/skein/backup"
-	"skein.dev/skein/daemon"
+	"skein.dev/skein/internal/backupfile"
 )
 
 func newSnapshot(c Config) *cobra.Command {
@@ -123,7 +122,7 @@ func newSnapshotSave(c Config) *cobra.Command {
 				return err
 			}
 			return c.writeFile(args[0], func(w io.Writer) error {
-				return backup.Seal(w, to, func(w io.Writer) error { return daemon.FetchBackup(cmd.Context(), cfg, w) })
+				return backup.Seal(w, to, func(w io.Writer) error { return backupfile.Fetch(cmd.Context(), cfg, w) })
 			})
 		},
 	}
@@ -148,7 +147,7 @@ func (c Config) writeFile(path string, write func(io.Writer) error) error {
 // openBackup opens the backup at path: a file, - for the standard input, or an object as
 // s3://BUCKET/PREFIX/NAME. What it returns reads the state that follows the head, and fails
 // at its end if the backup was changed or cut off.
-func (c Config) openBackup(ctx context.Context, path string, key *snapshotKey) (*daemon.Backup, io.Reader, error) {
+func (c Config) openBackup(ctx context.Context, path string, key *snapshotKey) (*backupfile.Head, io.Reader, error) {
 	ids, err := key.readIdentities()
 	if err != nil {
 		return nil, nil, err
@@ -164,7 +163,7 @@ func (c Config) openBackup(ctx context.Context, path string, key *snapshotKey) (
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the backup %s: %w", path, err)
 	}
-	return daemon.ReadBackup(unsealed)
+	return backupfile.Read(unsealed)
 }
 
 // readSealed returns a reader of the backup at path, which ends with the process: it reads once.
@@ -226,55 +225,4 @@ func newSnapshotShow(c Config) *cobra.Command {
 	key.addReadFlags(cmd.Flags())
 	out.addFlag(cmd.Flags())
 	return cmd
-}
-
-func newSnapshotRestore(c Config) *cobra.Command {
-	p := peerFlags{ignoresFileVIP: true} // the file may be that of the cluster that still answers there
-	var key snapshotKey
-	cmd := &cobra.Command{
-		Use:   "restore FILE",
-		Short: "Make a new cluster of a backup, with this machine as its first peer",
-		Long: "restore makes this machine the first peer of a cluster with all objects and keys of a backup: kubeconfigs and tokens " +
-			"go on to work. Other machines join it with `skein join`, those of the old cluster after `skein reset`. " +
-			"Pods that ran on the old machines start anew; the data in their volumes are not in a backup.",
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			named := cmd.Flags().Changed("cloud-provider")
-			if err := p.completeConfig(cmd.Context(), cmd.Flags()); err != nil {
-				return err
-			}
-			if p.config.Cloud.Name != "" && !named {
-				return hint.Add(fmt.Errorf("%s: with its cloud-provider the restored cluster takes over the routes and load balancers of the one in the backup", p.file),
-					"if that one is gone, name --cloud-provider on the command line, too; for a trial take it out of the file")
-			}
-			return c.restoreCluster(cmd.Context(), &p, args[0], &key)
-		},
-	}
-	p.addFlags(cmd.Flags())
-	key.addReadFlags(cmd.Flags())
-	_ = cmd.Flags().MarkHidden(peerFlag)
-	for _, name := range daemon.FirstPeerOnly() {
-		cmd.Flags().Lookup(name).Hidden = name != setting.VIP // the backup has the others
-	}
-	return cmd
-}
-
-func (c Config) restoreCluster(ctx context.Context, p *peerFlags, path string, key *snapshotKey) error {
-	b, state, err := c.openBackup(ctx, path, key)
-	if err != nil {
-		return err
-	}
-	c.stepPrinter()(fmt.Sprintf("restoring the cluster of %s as it was at %s", strings.Join(b.Peers, ", "), b.Created.Format(time.RFC3339)))
-	if err := daemon.CreateFrom(ctx, p.config, b, state, time.Now()); err != nil {
-		return err
-	}
-	if b.VIP.IsValid() && p.config.VIP == "" {
-		c.stepPrinter()(fmt.Sprintf("the API's virtual address is not restored: once no peer of the old cluster runs, `skein setting change vip %s`", b.VIP))
-	}
-	made, err := daemon.FindPeer(p.config.DataDir) // with the backup's settings
-	if err != nil {
-		return err
-	}
-	l := &launch{Config: c, peer: made, detach: p.detach, first: true}
-	return l.run(ctx)
 }

@@ -1,3 +1,5 @@
+//go:build linux && !clientonly
+
 package cli
 
 import (
@@ -7,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"skein.dev/skein/daemon"
 )
@@ -58,7 +61,21 @@ func (c Config) openState(ctx context.Context, path string, key *snapshotKey) (*
 	if err != nil {
 		return nil, err
 	}
-	return b.ReadState(ctx, state)
+	return (*daemon.Backup)(b).ReadState(ctx, state)
+}
+
+// readFromBackup returns the object, or the namespace and all in it, as they are in a backup.
+func (c Config) readFromBackup(ctx context.Context, f *undoFlags, t *undoTarget) ([]*unstructured.Unstructured, error) {
+	state, err := c.openState(ctx, f.from, &f.key)
+	if err != nil {
+		return nil, err
+	}
+	one, err := state.Find(ctx, t.resource, t.namespace, t.name)
+	if err != nil || !t.whole {
+		return []*unstructured.Unstructured{one}, err
+	}
+	all, err := state.FindAll(ctx, t.name)
+	return append(all, one), err
 }
 
 // fetchState reads the objects of the cluster as it is now.

@@ -21,7 +21,6 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/backup/undo"
-	"skein.dev/skein/daemon"
 )
 
 // undoFlags holds the flags of `skein snapshot undo`.
@@ -154,29 +153,15 @@ func (c Config) findUndoTarget(argument string) (*undoTarget, error) {
 	return t, nil
 }
 
-// readFromBackup returns the object, or the namespace and all in it, as they are in a backup.
-func (c Config) readFromBackup(ctx context.Context, f *undoFlags, t *undoTarget) ([]*unstructured.Unstructured, error) {
-	state, err := c.openState(ctx, f.from, &f.key)
-	if err != nil {
-		return nil, err
-	}
-	one, err := state.Find(ctx, t.resource, t.namespace, t.name)
-	if err != nil || !t.whole {
-		return []*unstructured.Unstructured{one}, err
-	}
-	all, err := state.FindAll(ctx, t.name)
-	return append(all, one), err
-}
-
 // readFromHistory returns the same as the mesh still knows them.
 func (c Config) readFromHistory(ctx context.Context, when string, t *undoTarget) ([]*unstructured.Unstructured, error) {
 	query := map[string]string{"at": when}
 	if _, err := time.ParseDuration(when); err == nil { // by the mesh's clock, not by this machine's
 		query = map[string]string{"ago": when}
 	}
-	var then daemon.PastRevision
+	var then undo.PastRevision
 	err := c.askMesh(ctx, meshRequest{
-		verb: "GET", path: daemon.PastRevisionPath, query: query,
+		verb: "GET", path: undo.PastRevisionPath, query: query,
 		what: "--to " + when, hint: "it knows at most the last five minutes: try a shorter time, such as --to 1m; what is older is in a backup: --from BACKUP --key-file KEY",
 	}, &then)
 	if err != nil {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"strings"
 	"time"
 
@@ -14,9 +13,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/status"
-	"skein.dev/skein/daemon"
 )
 
 // statusFlags holds the flags of `skein status`.
@@ -52,9 +49,9 @@ func (c Config) showStatus(ctx context.Context, f statusFlags, peer string) erro
 	if err := f.form.checkFormat(); err != nil {
 		return err
 	}
-	local, err := daemon.LoadLocal(f.findDataDir())
-	if err != nil && (f.dataDir != "" || !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission)) {
-		return explainNoPeer(f.findDataDir(), err)
+	local, err := f.findLocalPeer()
+	if err != nil {
+		return err
 	}
 	if f.logs && f.form.format != "" {
 		return hint.Add(errors.New("--logs shows text and does not go with --output"), "leave out one of them")
@@ -67,7 +64,7 @@ func (c Config) showStatus(ctx context.Context, f statusFlags, peer string) erro
 		return err
 	}
 	if local != nil && leadsTo(cfg, local) {
-		if err := daemon.CheckMember(local.DataDir, member.Name(local.Name)); err != nil {
+		if err := local.checkMember(); err != nil {
 			return err
 		}
 	}
@@ -135,8 +132,8 @@ func (c Config) watchStatus(ctx context.Context, cfg *rest.Config, v statusView)
 // statusView renders the part of a status that the flags ask for.
 type statusView struct {
 	flags  statusFlags
-	peer   string        // empty: the whole mesh
-	local  *daemon.Local // may be nil
+	peer   string     // empty: the whole mesh
+	local  *localPeer // may be nil
 	config Config
 }
 

@@ -8,18 +8,17 @@ import (
 	"io"
 	"io/fs"
 	"net"
+	"net/netip"
 	"net/url"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"k8s.io/client-go/rest"
 
+	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/status"
-	"skein.dev/skein/daemon"
-	"skein.dev/skein/guard"
 )
 
 const (
@@ -32,10 +31,23 @@ const (
 	hedgeAfter = 400 * time.Millisecond
 )
 
+// localPeer describes the peer on this machine, whose daemon need not run.
+type localPeer struct {
+	Name      string
+	ServerID  member.ServerID
+	Addresses []netip.Addr
+	// APIs are the addresses of its own API server, and Others those of the other peers, as host:port.
+	APIs, Others []string
+	LogFile      string
+
+	checkMember  func() error // fails if the peer has left or was removed
+	lookAtDaemon func(context.Context) (d *status.Daemon, runs bool)
+}
+
 // collectStatus returns the status of the mesh that cfg leads to. If that is the mesh of
 // this machine's peer, local, and the peer does not answer, the other peers are asked,
 // and the guard why. local may be nil.
-func collectStatus(ctx context.Context, cfg *rest.Config, local *daemon.Local) (*status.Mesh, error) {
+func collectStatus(ctx context.Context, cfg *rest.Config, local *localPeer) (*status.Mesh, error) {
 	if local == nil || !leadsTo(cfg, local) {
 		m, err := fetchStatus(ctx, cfg, statusTimeout)
 		if err == nil && local != nil {
@@ -50,13 +62,13 @@ func collectStatus(ctx context.Context, cfg *rest.Config, local *daemon.Local) (
 	if _, told := errors.AsType[*status.Refusal](err); told {
 		return nil, err // a server answers, and refuses
 	}
-	d := lookAtDaemon(ctx, local)
+	d, runs := local.lookAtDaemon(ctx)
 	if err != nil {
 		m = &status.Mesh{Peers: []status.Peer{{Name: local.Name, ServerID: string(local.ServerID), Here: true, Daemon: d}}}
 		if len(local.Addresses) > 0 {
 			m.Peers[0].Address = local.Addresses[0].String()
 		}
-	} else if p := markLocal(m, local); p != nil && d.State != string(guard.Running) {
+	} else if p := markLocal(m, local); p != nil && !runs {
 		p.Daemon = d
 	} else if p == nil && m.Quorum && findPeer(m, func(p status.Peer) bool { return p.Name == local.Name }) == nil {
 		// The others know nothing of it, so it was removed while it was off.
@@ -67,14 +79,14 @@ func collectStatus(ctx context.Context, cfg *rest.Config, local *daemon.Local) (
 }
 
 // leadsTo reports whether cfg's server is the local peer or one of its mesh.
-func leadsTo(cfg *rest.Config, local *daemon.Local) bool {
+func leadsTo(cfg *rest.Config, local *localPeer) bool {
 	u, err := url.Parse(cfg.Host)
-	return err == nil && slices.Contains(slices.Concat(local.APIs(), local.Others), u.Host)
+	return err == nil && slices.Contains(slices.Concat(local.APIs, local.Others), u.Host)
 }
 
 // markLocal marks this machine's peer in m and returns it, or nil if the mesh is
 // another's.
-func markLocal(m *status.Mesh, local *daemon.Local) *status.Peer {
+func markLocal(m *status.Mesh, local *localPeer) *status.Peer {
 	p := findPeer(m, func(p status.Peer) bool { return p.ServerID == string(local.ServerID) })
 	if p != nil {
 		p.Here = true
@@ -135,23 +147,6 @@ func fetchStatus(ctx context.Context, cfg *rest.Config, within time.Duration) (*
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	return status.Fetch(ctx, cfg)
-}
-
-// lookAtDaemon asks the guard of this machine's peer.
-func lookAtDaemon(ctx context.Context, local *daemon.Local) *status.Daemon {
-	ctx, cancel := context.WithTimeout(ctx, hereTimeout)
-	defer cancel()
-	r, err := guard.Ask(ctx, local.StateDir, guard.Look)
-	if err != nil {
-		return &status.Daemon{State: "off"}
-	}
-	d := &status.Daemon{State: string(r.Daemon), Since: r.Since}
-	if r.Daemon != guard.Running {
-		if words, err := lastTroubles(filepath.Join(local.DataDir, daemon.LogFile), 1); err == nil && len(words) > 0 {
-			d.LastWords = strings.TrimPrefix(words[0], "skein: ")
-		}
-	}
-	return d
 }
 
 // logTail bounds the part of a log that is searched, from its end.

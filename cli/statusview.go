@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -13,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"skein.dev/skein/api/status"
-	"skein.dev/skein/daemon"
 )
 
 // printMesh writes the mesh's outlook, a table of its peers, and for each trouble its
@@ -226,8 +224,8 @@ func findPeer(m *status.Mesh, is func(status.Peer) bool) *status.Peer {
 // lastLines bounds the lines that --logs shows.
 const lastLines = 15
 
-func printLog(w io.Writer, local *daemon.Local) error {
-	path := filepath.Join(local.DataDir, daemon.LogFile)
+func printLog(w io.Writer, local *localPeer) error {
+	path := local.LogFile
 	lines, err := lastTroubles(path, lastLines)
 	if err != nil {
 		return err

@@ -20,10 +20,7 @@ import (
 	kubectlutil "k8s.io/kubectl/pkg/cmd/util"
 
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/api/member"
-	"skein.dev/skein/daemon"
 	"skein.dev/skein/identity"
-	"skein.dev/skein/lab"
 )
 
 // target finds the cluster that commands speak to: the one that --kubeconfig
@@ -59,25 +56,6 @@ func findTarget(flags *genericclioptions.ConfigFlags, homeFirst bool) *target {
 	t.usesPeer = os.Setenv(clientcmd.RecommendedConfigPathEnvVar, t.peerKubeconfig) == nil
 	return t
 }
-
-// findPeerKubeconfig returns where this machine's peer keeps the administrator's
-// kubeconfig, "" if there is none. It fails if only root may know.
-func findPeerKubeconfig() (string, error) {
-	if usual := daemon.DefaultConfig().Kubeconfig; fileExists(usual) {
-		return usual, nil
-	}
-	c, err := loadOwnPeer()
-	if errors.Is(err, fs.ErrPermission) {
-		return "", err
-	}
-	if err == nil && fileExists(c.Kubeconfig) {
-		return c.Kubeconfig, nil
-	}
-	return "", nil
-}
-
-// loadOwnPeer returns the settings of this machine's peer.
-func loadOwnPeer() (daemon.Config, error) { return (&ownPeerFlags{}).loadPeer() }
 
 func fileExists(path string) bool {
 	_, err := os.Stat(path)
@@ -151,28 +129,13 @@ func (t *target) sayNowhere() error {
 		return err
 	}
 	err := errors.New("no cluster is configured here")
-	_, noPeer := loadOwnPeer()
 	switch {
 	case *t.flags.KubeConfig != "":
 		return hint.Add(err, "--kubeconfig names "+*t.flags.KubeConfig+", which has none")
 	case t.envKubeconfig != "":
 		return hint.Add(err, "KUBECONFIG names "+t.envKubeconfig+", which has none")
-	case noPeer == nil:
-		return hint.Add(err, "`skein start` starts this machine's peer and writes its kubeconfig anew")
-	case labRuns():
-		return hint.Add(err, "a lab runs: export KUBECONFIG=$(skein lab kubeconfig)")
 	}
-	return hint.Add(err, "`skein up` makes one, `skein join` makes this machine a peer of one")
-}
-
-// labRuns says that the lab in the usual place has a peer that runs.
-func labRuns() bool {
-	l, err := (&labFlags{dir: defaultLab}).openLab(Config{})
-	if err != nil {
-		return false
-	}
-	s, err := l.Status()
-	return err == nil && slices.ContainsFunc(s.Peers, func(p lab.PeerStatus) bool { return p.Processes > 0 })
+	return hint.Add(err, suggestCluster())
 }
 
 // explainError returns a better reason for a request that failed with err, if the
@@ -181,10 +144,8 @@ func (t *target) explainError(err error) error {
 	if !t.isPeer() || !errors.Is(err, syscall.ECONNREFUSED) {
 		return err
 	}
-	if c, err := loadOwnPeer(); err == nil {
-		if err := daemon.CheckMember(c.DataDir, member.Name(c.Name)); err != nil {
-			return err
-		}
+	if err := checkOwnMembership(); err != nil {
+		return err
 	}
 	return hint.Add(errors.New("this machine's peer does not run"), "`skein start` starts it")
 }

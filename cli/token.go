@@ -13,7 +13,6 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/identity"
-	"skein.dev/skein/link"
 )
 
 func newToken(c Config) *cobra.Command {
@@ -80,7 +79,7 @@ func newTokenCreate(c Config) *cobra.Command {
 // log.
 func (c Config) sayHowToJoin(made identity.NewTokenReply, witness bool) error {
 	address := made.Address
-	if host, port, err := net.SplitHostPort(address); err == nil && port == strconv.Itoa(link.DefaultPort) {
+	if host, port, err := net.SplitHostPort(address); err == nil && port == strconv.Itoa(defaultPort) {
 		address = host
 	}
 	how := "--token-file FILE"

@@ -1,15 +1,9 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
-	"os/user"
-	"strconv"
-	"syscall"
 
 	"github.com/spf13/cobra"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -62,7 +56,7 @@ func (c Config) serveUI(ctx context.Context, f uiFlags) error {
 		return errors.Join(err, ui.Close())
 	}
 	_, _ = fmt.Fprintf(c.Streams.ErrOut, "serving the dashboard of %s until Ctrl-C\n", cluster)
-	if f.browser && cmp.Or(os.Getenv("BROWSER"), os.Getenv("DISPLAY"), os.Getenv("WAYLAND_DISPLAY")) != "" {
+	if f.browser && hasBrowser() {
 		if err := openBrowser(ctx, ui); err != nil {
 			_, _ = fmt.Fprintf(c.Streams.ErrOut, "warning: open a browser: %v\n", err)
 		}
@@ -95,23 +89,4 @@ func (c Config) configureUI(ctx context.Context) (local dashboard.LocalConfig, c
 		local.Namespace = namespace
 	}
 	return local, nameCluster(cfg), nil
-}
-
-// openBrowser starts the user's browser with the page; under sudo that of the user who called sudo.
-func openBrowser(ctx context.Context, ui *dashboard.Local) error {
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), cmp.Or(os.Getenv("BROWSER"), "xdg-open"), ui.URL())
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Ctrl-C is not for the browser
-	uid := os.Getuid()
-	if caller, err := user.LookupId(os.Getenv("SUDO_UID")); err == nil && uid == 0 {
-		uid, _ = strconv.Atoi(caller.Uid) // numbers on Linux
-		gid, _ := strconv.Atoi(caller.Gid)
-		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
-		cmd.Env = append(os.Environ(), "HOME="+caller.HomeDir, "USER="+caller.Username, "XDG_RUNTIME_DIR=/run/user/"+caller.Uid)
-	}
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	ui.ExpectBrowser(uid)
-	go func() { _ = cmd.Wait() }() // the browser may outlive us
-	return nil
 }

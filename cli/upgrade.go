@@ -1,3 +1,5 @@
+//go:build linux && !clientonly
+
 package cli
 
 import (
@@ -15,7 +17,6 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/status"
-	"skein.dev/skein/daemon"
 	"skein.dev/skein/upgrade"
 )
 
@@ -208,9 +209,9 @@ func (m *meshPrograms) Status(ctx context.Context) (*status.Mesh, error) {
 	if err != nil {
 		return nil, err
 	}
-	local, err := daemon.LoadLocal((&ownPeerFlags{}).findDataDir())
+	local, err := (&ownPeerFlags{}).findLocalPeer()
 	if err != nil {
-		local = nil // this machine holds no peer, or none that this user may see
+		local = nil // the other peers can be upgraded though this one's files are damaged
 	}
 	return collectStatus(ctx, cfg, local)
 }

@@ -5,8 +5,6 @@ import (
 	"runtime"
 
 	"github.com/spf13/cobra"
-
-	"skein.dev/skein/daemon"
 )
 
 func newVersion(c Config) *cobra.Command {
@@ -21,7 +19,7 @@ func newVersion(c Config) *cobra.Command {
 				_, err := fmt.Fprintln(c.Streams.Out, versionLine(c))
 				return err
 			}
-			return out.writeResult(c.Streams.Out, daemon.DescribeProgram(c.Version), nil)
+			return out.writeResult(c.Streams.Out, describeProgram(c.Version), nil)
 		},
 	}
 	out.addFlag(cmd.Flags())

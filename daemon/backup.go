@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,45 +9,28 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/apiserver/registry"
-	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/backupfile"
 	"skein.dev/skein/proxy/announce"
 	"skein.dev/skein/raftstore"
 )
 
 // backupPath serves a backup of the cluster, behind authorization.
-const backupPath = "/mesh/v1/backup"
-
-// backupFormat is the format that this program writes, and the newest that it reads.
-const backupFormat = 1
+const backupPath = backupfile.Path
 
 // Backup is the head of a backup: one line of JSON, after which follows the state of the
 // store as [raftstore.Restore] takes it. It holds every secret of the cluster.
-type Backup struct {
-	Format  int       `json:"format"`
-	Created time.Time `json:"created"`
-	// Version is that of the program that wrote it.
-	Version string `json:"version"`
-	// Peers are the names of the cluster's peers, sorted.
-	Peers []string `json:"peers"`
-	// VIP is the virtual address of the API, if it had one. A restored cluster does not take it.
-	VIP netip.Addr `json:"vip,omitzero"`
-	// Keys are the cluster's keyring and settings.
-	Keys identity.Bundle `json:"keys"`
-}
+type Backup backupfile.Head
 
 // backupServer serves backupPath.
 type backupServer struct {
@@ -93,7 +75,7 @@ func (p *peer) writeBackup(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	keys.Settings = p.record.Settings.encode()
-	b := Backup{Format: backupFormat, Created: time.Now().UTC().Truncate(time.Second), Version: p.version, Keys: keys}
+	b := Backup{Format: backupfile.Format, Created: time.Now().UTC().Truncate(time.Second), Version: p.version, Keys: keys}
 	b.VIP = setting.FindVIP(p.store.Local())
 	for _, name := range slices.Sorted(maps.Keys(p.membership.addressesByName())) {
 		b.Peers = append(b.Peers, string(name))
@@ -107,37 +89,14 @@ func (p *peer) writeBackup(ctx context.Context, w io.Writer) error {
 
 // FetchBackup writes a backup of the cluster that cfg leads to, as it is now, to w.
 func FetchBackup(ctx context.Context, cfg *rest.Config, w io.Writer) error {
-	client, err := kubernetes.NewForConfig(cfg)
-	if err != nil {
-		return fmt.Errorf("make client: %w", err)
-	}
-	body, err := client.Discovery().RESTClient().Get().AbsPath(backupPath).Stream(ctx)
-	if err != nil {
-		return fmt.Errorf("ask for a backup: %w", err)
-	}
-	defer body.Close()
-	if _, err := io.Copy(w, body); err != nil {
-		return fmt.Errorf("receive the backup: %w", err)
-	}
-	return nil
+	return backupfile.Fetch(ctx, cfg, w)
 }
 
 // ReadBackup reads the head of a backup, and returns it with a reader of the state that
 // follows.
 func ReadBackup(in io.Reader) (*Backup, io.Reader, error) {
-	r := bufio.NewReader(in)
-	line, err := r.ReadBytes('\n')
-	var b Backup
-	if err == nil {
-		err = json.Unmarshal(line, &b)
-	}
-	switch {
-	case err != nil:
-		return nil, nil, fmt.Errorf("read the backup: %w", err)
-	case b.Format > backupFormat:
-		return nil, nil, hint.Add(fmt.Errorf("the backup has format %d, this program reads up to %d", b.Format, backupFormat), "take skein "+b.Version)
-	}
-	return &b, r, nil
+	head, state, err := backupfile.Read(in)
+	return (*Backup)(head), state, err
 }
 
 // restoringFile in the data directory says that what is there was never finished.

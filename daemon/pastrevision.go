@@ -8,16 +8,14 @@ import (
 	"time"
 
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/backup/undo"
 )
 
-// PastRevisionPath answers GET with a [PastRevision], for the query ago=DURATION or at=TIME in
-// RFC 3339. Everybody who is authenticated may ask: resource versions are no secret.
-const PastRevisionPath = "/mesh/v1/past-revision"
+// PastRevisionPath answers GET with a [PastRevision].
+const PastRevisionPath = undo.PastRevisionPath
 
 // PastRevision is the resource version at which lists show what there was at a past time.
-type PastRevision struct {
-	ResourceVersion string `json:"resourceVersion"`
-}
+type PastRevision = undo.PastRevision
 
 // pastRevisionServer serves PastRevisionPath.
 type pastRevisionServer struct {
@@ -42,6 +40,6 @@ func (s pastRevisionServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	default:
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(PastRevision{strconv.FormatInt(int64(revision), 10)}) // the client has gone
+		_ = json.NewEncoder(w).Encode(PastRevision{ResourceVersion: strconv.FormatInt(int64(revision), 10)}) // the client has gone
 	}
 }

@@ -23,6 +23,9 @@ import (
 // expectBrowserFor is how long the browser that was started may take to sign in.
 const expectBrowserFor = 2 * time.Minute
 
+// winsockAddressInUse is WSAEADDRINUSE. On Windows it does not match syscall.EADDRINUSE.
+const winsockAddressInUse = syscall.Errno(10048)
+
 // LocalConfig configures a [Local].
 type LocalConfig struct {
 	// Server is the cluster's API; Transport adds the user's credentials.
@@ -69,7 +72,7 @@ func OpenLocal(ctx context.Context, cfg LocalConfig) (*Local, error) {
 	// Browsers try ::1 first for the names of links: whoever listened there would learn them.
 	_, port, _ := net.SplitHostPort(v4.Addr().String())
 	v6, err := (&net.ListenConfig{}).Listen(ctx, "tcp6", net.JoinHostPort("::1", port))
-	if errors.Is(err, syscall.EADDRINUSE) {
+	if errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, winsockAddressInUse) {
 		return nil, errors.Join(err, l.Close())
 	}
 	if err == nil { // else the machine has no IPv6

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 )
 
@@ -39,6 +40,9 @@ func WriteSyncedFrom(path string, mode os.FileMode, write func(io.Writer) error)
 
 // SyncDir has the names in a directory survive a power cut.
 func SyncDir(path string) error {
+	if runtime.GOOS == "windows" { // it refuses to flush a directory that was opened for reading
+		return nil
+	}
 	d, err := os.Open(path)
 	if err != nil {
 		return err

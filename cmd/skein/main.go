@@ -1,3 +1,5 @@
+//go:build linux && !clientonly
+
 // Command skein is the whole mesh in one binary. Which program it is today
 // depends on its name: containerd, kubectl, the ingress's data plane, or skein itself.
 package main

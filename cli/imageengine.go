@@ -1,0 +1,163 @@
+//go:build linux && !clientonly
+
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/docker/go-units"
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/grpclog"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/daemon"
+	"skein.dev/skein/engine"
+)
+
+// openEngine opens the container engine of the peer that this machine is.
+func (p *ownPeerFlags) openEngine(ctx context.Context) (*engine.Engine, error) {
+	cfg, err := p.loadPeer()
+	if err != nil {
+		return nil, err
+	}
+	e, err := daemon.ContainerEngine(cfg)
+	if err != nil {
+		return nil, err
+	}
+	silenceGRPC()
+	ctx, cancel := context.WithTimeout(ctx, engineWithin)
+	defer cancel()
+	if err = e.Probe(ctx); err == nil {
+		return e, nil
+	}
+	if e.Embedded() {
+		return nil, hint.Add(fmt.Errorf("the container engine of %s does not run: %w", cfg.Name, err), "`skein start --detach` starts it")
+	}
+	return nil, hint.Add(fmt.Errorf("the container engine at %s does not answer: %w", cfg.RuntimeEndpoint, err), "start it")
+}
+
+// silenceGRPC keeps gRPC from writing its own lines: its errors say the same.
+func silenceGRPC() {
+	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
+}
+
+// engineWithin bounds the first question to the container engine.
+const engineWithin = 5 * time.Second
+
+func newImageList(c Config) *cobra.Command {
+	var at ownPeerFlags
+	var out output
+	cmd := &cobra.Command{
+		Use: "list", Aliases: []string{"ls"},
+		Short: "List the images that this machine's engine has",
+		Args:  cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := out.checkFormat(); err != nil {
+				return err
+			}
+			e, err := at.openEngine(cmd.Context())
+			if err != nil {
+				return err
+			}
+			images, err := e.List(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return out.writeResult(c.Streams.Out, images, func(w io.Writer) { writeImages(w, images) })
+		},
+	}
+	at.addFlag(cmd.Flags())
+	out.addFlag(cmd.Flags())
+	return cmd
+}
+
+func writeImages(w io.Writer, images []engine.Image) {
+	_, _ = fmt.Fprintln(w, "NAME\tID\tSIZE")
+	for _, i := range images {
+		id := strings.TrimPrefix(i.ID, "sha256:")
+		names := strings.Join(i.Names, ",")
+		if names == "" {
+			names = "<none>"
+		}
+		_, _ = fmt.Fprintf(w, "%s\t%s\t%s\n", names, id[:min(12, len(id))], units.HumanSize(float64(i.Size)))
+	}
+}
+
+func newImagePull(c Config) *cobra.Command {
+	var at ownPeerFlags
+	cmd := &cobra.Command{
+		Use:   "pull IMAGE...",
+		Short: "Have this machine's engine get images from their registries",
+		Args:  cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			e, err := at.openEngine(cmd.Context())
+			if err != nil {
+				return err
+			}
+			for _, name := range args {
+				_, _ = fmt.Fprintf(c.Streams.ErrOut, "pulling %s\n", name)
+				id, err := e.Pull(cmd.Context(), name, func(p engine.Progress) {
+					_, _ = fmt.Fprintf(c.Streams.ErrOut, "  %s of %s\n", units.HumanSize(float64(p.Have)), units.HumanSize(float64(p.Total)))
+				})
+				if err != nil {
+					return hintPull(err)
+				}
+				_, _ = fmt.Fprintln(c.Streams.Out, id)
+			}
+			return nil
+		},
+	}
+	at.addFlag(cmd.Flags())
+	return cmd
+}
+
+func hintPull(err error) error {
+	if errors.Is(err, engine.ErrNotServed) {
+		return hint.Add(err, "check name and tag; a private image is pulled for pods that name imagePullSecrets")
+	}
+	return hint.Add(err, "if this machine does not reach the registry: `docker save IMAGE | skein image import -` on one that does")
+}
+
+func newImageRemove(c Config) *cobra.Command {
+	var at ownPeerFlags
+	cmd := &cobra.Command{
+		Use: "rm IMAGE...", Aliases: []string{"remove", "delete"},
+		Short: "Remove images, by name or ID, from this machine's engine",
+		Args:  cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			e, err := at.openEngine(cmd.Context())
+			if err != nil {
+				return err
+			}
+			for _, name := range args {
+				removed, err := e.Remove(cmd.Context(), name)
+				switch {
+				case errors.Is(err, engine.ErrNoImage):
+					return hint.Add(err, "`skein image list` shows those that this machine has, with their full names")
+				case errors.Is(err, engine.ErrImageInUse):
+					return hint.Add(err, "it can go when no container on this machine is made of it")
+				case err != nil:
+					return err
+				}
+				_, _ = fmt.Fprintln(c.Streams.Out, strings.Join(append(removed.Names, removed.ID), "\n"))
+			}
+			return nil
+		},
+	}
+	at.addFlag(cmd.Flags())
+	return cmd
+}
+
+// findImporter returns the function that loads images on this machine alone.
+func (p *ownPeerFlags) findImporter(ctx context.Context) (importer, error) {
+	e, err := p.openEngine(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return e.Import, nil
+}
