@@ -13,7 +13,7 @@ SKEIN           ?= bin/skein
 PROCS           ?= 2
 CONFORMANCE_RUN  = cd tests/conformance && $(GO) run ./run -skein $(abspath $(SKEIN)) -programs $(abspath $(CONFORMANCE_BIN)) \
 	-images $(abspath $(CONFORMANCE)/images) -out $(abspath $(CONFORMANCE)) -procs $(PROCS) \
-	-focus '$(FOCUS)' -skip '$(SKIP)' $(if $(BEYOND),-beyond -labels '$(LABELS)') -commit $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown) $(CONFORMANCE_FLAGS)
+	-focus '$(FOCUS)' -skip '$(SKIP)' $(if $(BEYOND),-beyond -labels '$(LABELS)') $(CONFORMANCE_FLAGS)
 
 .PHONY: conformance conformance-ipvs conformance-loadbalancer conformance-sample conformance-suite conformance-images
 

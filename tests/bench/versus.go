@@ -77,8 +77,8 @@ func versusMain(ctx context.Context, args []string) error {
 	failed := v.measureAll(ctx, *rounds) // what was measured before is printed all the same
 	var table strings.Builder
 	v.writeTable(&table)
-	_, _ = fmt.Fprintf(&table, "\nSkein %s, %s; %d cores, load average %s before; `-rounds %d -each %v -only %s`.\n",
-		describeCommit(ctx), time.Now().Format(time.DateOnly), runtime.NumCPU(), load, *rounds, v.each, *only)
+	_, _ = fmt.Fprintf(&table, "\nMeasured on %d cores with `-rounds %d -each %v -only %s`. The load average at the start was %s.\n",
+		runtime.NumCPU(), *rounds, v.each, *only, load)
 	if _, err := io.WriteString(os.Stdout, table.String()); err != nil || failed != nil || *page == "" {
 		return errors.Join(failed, err)
 	}
@@ -181,9 +181,9 @@ func (t *trial) measureCreates(ctx context.Context, mesh string) {
 	goals := map[string]string{onePeer: "3", threePeers: "2"}
 	for _, workers := range []string{"1", "16", "64"} {
 		rate := t.runLoad(ctx, "-kind", "create", "-workers", workers, "-limit", t.each.String()).ratePerSecond()
-		t.recordValue("creates/s at "+workers+mesh, goals[mesh], rate)
+		t.recordValue("creates/s at concurrency "+workers+mesh, goals[mesh], rate)
 		if t.isUpstream && t.wantsAny("three") { // one upstream stands against both
-			t.recordValue("creates/s at "+workers+threePeers, goals[threePeers], rate)
+			t.recordValue("creates/s at concurrency "+workers+threePeers, goals[threePeers], rate)
 		}
 	}
 }
@@ -192,7 +192,7 @@ func (t *trial) measureAPI(ctx context.Context) {
 	if t.measureCreates(ctx, onePeer); !t.wantsAny("api") {
 		return
 	}
-	t.recordValue("GET/s at 32, linearizable", "4", t.runLoad(ctx, "-kind", "get", "-workers", "32", "-limit", t.each.String()).ratePerSecond())
+	t.recordValue("GET/s at concurrency 32, linearizable", "4", t.runLoad(ctx, "-kind", "get", "-workers", "32", "-limit", t.each.String()).ratePerSecond())
 	t.fillNamespace(ctx, "bench", listSize)
 	for _, media := range []string{"vnd.kubernetes.protobuf", "json"} {
 		list, what := []string{"-kind", "list", "-accept", "application/" + media, "-limit", (t.each / 2).String()}, "LIST of 10,000 in "+strings.TrimPrefix(media, "vnd.kubernetes.")
@@ -201,7 +201,7 @@ func (t *trial) measureAPI(ctx context.Context) {
 	}
 	res := t.runLoad(ctx, "-kind", "watch", "-workers", strconv.Itoa(watchers), "-count", "50", "-limit", "2m")
 	t.recordValue("1,000 watchers in JSON, from create to event, p50 ms", "2", res.P50)
-	t.recordValue("the same, p99 ms", "2", res.P99)
+	t.recordValue("1,000 watchers in JSON, from create to event, p99 ms", "2", res.P99)
 }
 
 func (t *trial) fillNamespace(ctx context.Context, name string, count int) {
@@ -221,7 +221,7 @@ func (t *trial) measureScheduler(ctx context.Context) {
 	t.createAll(ctx, 1000, "-kind", "nodes", "-workers", "16")
 	res := schedule("SchedulingBasic", 100, "-workers", "1")
 	t.recordValue("one pod, from create to bound, p50 ms", "2.4", res.P50)
-	t.recordValue("one pod, p99 ms", "2.4", res.P99)
+	t.recordValue("one pod, from create to bound, p99 ms", "2.4", res.P99)
 	t.recordValue("pods/s created and bound, 1,000 nodes", "5", schedule("SchedulingBasic", 2000).ratePerSecond())
 	if !t.wantsAny("large") {
 		return
@@ -265,7 +265,7 @@ func (v *versus) compareMemory(ctx context.Context) error {
 
 // writeTable writes Markdown. The ratio is the median of those of the rounds, and above 1 where Skein is better.
 func (v *versus) writeTable(w *strings.Builder) {
-	w.WriteString("| | upstream | Skein | ratio | least and most | goal |\n|---|---|---|---|---|---|\n")
+	w.WriteString("| Measurement | Upstream | Skein | Ratio | Lowest and highest ratio | Goal for the ratio |\n|---|---|---|---|---|---|\n")
 	for _, c := range v.rows {
 		var ratios []float64
 		for i := range min(len(c.upstream), len(c.skein)) {

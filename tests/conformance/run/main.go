@@ -36,7 +36,6 @@ type config struct {
 	killLeader time.Duration // between kills of the store's leader; zero: none
 	apply      []string      // directories with a kustomization
 	document   string
-	commit     string
 }
 
 func main() {
@@ -75,7 +74,6 @@ func parseFlags() config {
 	flag.BoolVar(&c.outside, "outside", false, "run the suite on a machine in the lab's network; the lab has an address pool and a worker")
 	flag.DurationVar(&c.killLeader, "kill-leader", 0, "kill the peer that leads the store at this interval, and start it again")
 	flag.StringVar(&c.document, "document", "", "file to write the result into, as Markdown")
-	flag.StringVar(&c.commit, "commit", "", "commit that the result is of")
 	flag.Parse()
 	return c
 }

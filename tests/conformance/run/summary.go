@@ -118,13 +118,13 @@ func (s summary) renderMarkdown(c config) string {
 	var b strings.Builder
 	mode := ""
 	if c.spread {
-		mode += ", connections spread over all peers"
+		mode += ", with connections spread over all peers"
 	}
 	if c.killLeader > 0 {
-		mode += fmt.Sprintf(", the store's leader killed every %s", c.killLeader)
+		mode += fmt.Sprintf(", with the store's leader killed every %s", c.killLeader)
 	}
-	fmt.Fprintf(&b, "\nCommit %s, %s, %d at a time%s, %s of wall time.\n\n| SIG | passed | failed | skipped | total |\n|---|---|---|---|---|\n",
-		c.commit, time.Now().UTC().Format(time.DateOnly), c.procs, mode, s.wall.Round(time.Second))
+	fmt.Fprintf(&b, "\nThe tests ran %d at a time%s, and took %s.\n\n| SIG | Passed | Failed | Skipped | Total |\n|---|---|---|---|---|\n",
+		c.procs, mode, s.wall.Round(time.Second))
 	row := func(name string, t tally) {
 		fmt.Fprintf(&b, "| %s | %d | %d | %d | %d |\n", name, t.passed, t.countFailed(), t.skipped, t.total)
 	}
