@@ -69,7 +69,7 @@ func TestThePagesLabsWork(t *testing.T) {
 	if _, err := os.Stat("/var/lib/skein-lab/kubeconfig.yaml"); err == nil {
 		t.Fatal("the pages would take your lab away: `make down` first")
 	}
-	for _, page := range []string{"../README.md", "clouds.md", "clusters.md"} {
+	for _, page := range []string{"../README.md", "lab.md", "clouds.md", "clusters.md"} {
 		t.Run(path.Base(page), func(t *testing.T) {
 			t.Cleanup(func() { host(t, "make down; bin/skein lab --lab-dir /var/lib/skein-west down") })
 			t.Log(host(t, "set -x\n%s", strings.Join(readCommands(t, page), "")))
