@@ -45,7 +45,7 @@ var allowed = map[string][]string{
 		"sched", "controllers", "engine", "kubelet", "proxy", "policy", "ingress", "dnsaddon", "localdisk", "upgrade", "backup",
 		"monitor", "dashboard", "cloud", "manifests", "clusterset", "internal",
 	},
-	"internal": {"api", "identity"}, // identity: the head of a backup has the keys
+	"internal": {"api", "identity", "network"}, // identity: the head of a backup has the keys; network: the firewall knows its links
 	"lab":      {"api"},
 	"cli":      {"api", "identity", "link", "lab", "guard", "engine", "backup", "daemon", "upgrade", "dashboard", "cloud", "internal"}, // daemon: only its Config, which the flags fill; cloud: the lab is served as one
 	"cmd":      {"cli", "daemon", "engine", "guard", "network"},

@@ -141,6 +141,9 @@ func New(c Config) (*Network, error) {
 	return &Network{cfg: c, log: c.Log, prober: newProber(c)}, nil
 }
 
+// HasYielded reports whether another network connects the machine's new pods.
+func (n *Network) HasYielded() bool { return n.hasYielded.Load() }
+
 // Run reconciles the kernel until ctx ends: at the start, at each change of the
 // peers, of the kernel's links, addresses and routes and of the runtime's network
 // configurations, and again after an error. It returns an error only if no pod can

@@ -21,6 +21,9 @@ const handOverChain, handOverMasqueradeChain = "to-ipvs", "to-ipvs-masquerade"
 // has translated passes the output hook from its beginning.
 const ipvsInput, ipvsOutput = 99, -98
 
+// afterFirewalls is a priority above those that firewalls use.
+const afterFirewalls = 1000
+
 // writeHandOver writes the chains that lead connections to IPVS and back. post is the chain that
 // masquerades.
 func (f family) writeHandOver(c *nftables.Conn, post *nftables.Chain) {
@@ -46,7 +49,10 @@ func (f family) writeHandOver(c *nftables.Conn, post *nftables.Chain) {
 		[]expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: handOverChain}})
 	write(hook("ipvs-deliver", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+1),
 		// Behind IPVS the policies know the machine by its address alone, and IPv6 lets others forge that.
-		slices.Concat(matchConnection(expr.CtKeySTATE, expr.CtStateBitNEW), MatchHandedOver(), matchFromOutside(), matchLocalSource(expr.CmpOpEq), drop),
+		slices.Concat(matchConnection(expr.CtKeySTATE, expr.CtStateBitNEW), MatchHandedOver(), matchFromOutside(), matchLocalSource(expr.CmpOpEq), drop))
+	// After the firewalls: firewalld checks the source of IPv6 packets by a route lookup with their mark,
+	// which would find the machine itself.
+	write(hook("ipvs-route", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterFirewalls),
 		slices.Concat(MatchHandedOver(), markPacket(HandOverMark)))
 	// With the bit, what IPVS sends on would be delivered here again.
 	write(hook("ipvs-delivered", nftables.ChainTypeFilter, nftables.ChainHookInput, ipvsInput-2),
