@@ -20,6 +20,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/network/ns"
@@ -197,6 +199,8 @@ func (n *Network) reconcileOnce(ctx context.Context) (time.Duration, error) {
 	switch err := n.Reconcile(ctx); {
 	case errors.Is(err, errNoCNIConfig):
 		return 0, err
+	case errors.Is(err, netlink.ErrDumpInterrupted): // a pod came or went while links or routes were listed
+		return debounce, nil
 	case err != nil:
 		if ctx.Err() == nil {
 			n.log.WarnContext(ctx, "reconciling the pod network failed", "err", err, "retryAfter", retryAfter)
