@@ -28,6 +28,7 @@ import (
 	"skein.dev/skein/dnsaddon"
 	"skein.dev/skein/engine"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/internal/host/podprobe"
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/link"
 	"skein.dev/skein/localdisk"
@@ -71,6 +72,7 @@ type node struct {
 	router   *clusterset.Router // to linked meshes
 	proxy    *proxy.Proxy
 	policies *policy.Enforcer
+	podProbe *podprobe.Probe
 	ingress  *ingress.Server // nil: not on this machine
 	// ingressMetrics are there before it is: the API server shows them.
 	ingressMetrics *ingress.Metrics
@@ -150,6 +152,9 @@ func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 	}); err != nil {
 		return err
 	}
+	if n.podProbe, err = newPodProbe(n); err != nil {
+		return err
+	}
 	n.agentDirs = bindAgentDirs(ctx, n.Config, n.log)
 	n.makeLogRecorder()
 	if !n.record.Worker { // its provisioner would need rights over the volumes of all
@@ -220,7 +225,7 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 	}
 	n.fencing = n.makePodFencing(kit)
 	c := kubelet.Config{
-		AllowStart: n.fencing.AllowStart, Settings: given, PrepareStaticPod: newStaticPodPreparer(ctx), CredentialProviders: n.loadCredentialProviders(ctx),
+		AllowStart: n.fencing.AllowStart, NotReady: n.podProbe.NotReady, Settings: given, PrepareStaticPod: newStaticPodPreparer(ctx), CredentialProviders: n.loadCredentialProviders(ctx),
 		Kit: kit, NodeIPs: n.listNodeAddresses(), CRIEndpoint: n.engine.Endpoint(),
 		RootDir: n.agentDirs.kubelet, LogDir: n.agentDirs.logs, LogLinksDir: n.agentDirs.links, KeepLogs: n.keepLogs,
 		CgroupRoot: n.CgroupParent, ClusterDNS: n.record.Settings.dnsAddresses(), ClusterDomain: n.ClusterDomain,
@@ -257,12 +262,13 @@ func (n *node) topologyLabels() map[string]string {
 // nodeParts returns the parts that make the machine a node of the cluster.
 func (n *node) nodeParts() []Part {
 	parts := []Part{
-		{Name: "troubles", Run: n.showTroubles},                // on the Node: parts that fail
-		{Name: "network", Run: n.network.Run, Restart: true},   // before pods: their addresses and routes
-		{Name: "proxy", Run: n.runProxy, Restart: true},        // before pods: they ask services at once
-		{Name: "policies", Run: n.policies.Run, Restart: true}, // before pods: none starts without its rules
-		{Name: "names", Run: n.keepNames, Restart: true},       // for the standby, which answers while the daemon is away
-		{Name: "dns", Run: n.runDNS, Restart: true},            // pods ask it at once, too
+		{Name: "troubles", Run: n.showTroubles},                 // on the Node: parts that fail
+		{Name: "network", Run: n.network.Run, Restart: true},    // before pods: their addresses and routes
+		{Name: "proxy", Run: n.runProxy, Restart: true},         // before pods: they ask services at once
+		{Name: "policies", Run: n.policies.Run, Restart: true},  // before pods: none starts without its rules
+		{Name: "names", Run: n.keepNames, Restart: true},        // for the standby, which answers while the daemon is away
+		{Name: "dns", Run: n.runDNS, Restart: true},             // pods ask it at once, too
+		{Name: "pod-probe", Run: n.podProbe.Run, Restart: true}, // after all that it asks, and it stops before them
 	}
 	if n.engine.Embedded() {
 		parts = append(parts, Part{Name: "handlers", Run: n.followDropIns, Restart: true}) // of RuntimeClasses

@@ -186,7 +186,12 @@ func (p *Peer) conditionTrouble(c Condition) []Trouble {
 	t := Trouble{c.Reason, c.Message, ""}
 	switch c.Type {
 	case ready:
+		if probe := p.findCondition(PodTrafficFails); probe.Status == "True" && probe.Message == c.Message {
+			return nil // that condition says the same, with a better remedy
+		}
 		t.Remedy = p.readLog()
+	case PodTrafficFails:
+		t.Remedy = p.advisePodTraffic(c.Reason)
 	case diskPressure:
 		t.Message, t.Remedy = "the disk is nearly full: it takes no pods", p.makeRoom()
 		if d := p.Disk; d != nil && d.SizeBytes > 0 {
