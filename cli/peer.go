@@ -19,6 +19,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/daemon"
+	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/lab"
 )
 
@@ -66,7 +67,10 @@ func (p *peerFlags) completeConfig(ctx context.Context, fs *pflag.FlagSet) error
 	if err := p.config.Logs.Forward.Check(); err != nil {
 		return err
 	}
-	return p.config.CheckFiles(ctx)
+	if err := p.config.CheckFiles(ctx); err != nil {
+		return err
+	}
+	return programs.Check() // before the machine joins a cluster in which it could not run
 }
 
 // checkForwarding fails only for a receiver of logs that is among the given flags. Else it warns: a
