@@ -1,5 +1,7 @@
 # Every target is one line of what it does; `make` alone lists them.
 GO      ?= go
+# sudo resets PATH, and Go's own installer puts it here.
+export PATH := $(PATH):/usr/local/go/bin
 VERSION ?= v1.37.2+skein.$(shell git rev-parse --short=12 HEAD 2>/dev/null || echo dev)
 # kubectl and client-go each tell the version from a place of their own.
 KUBE_VERSION = $(foreach p,component-base/version client-go/pkg/version,\
@@ -11,13 +13,16 @@ LDFLAGS  = -s -w -X main.version=$(VERSION) $(KUBE_VERSION)
 AS_BUILT = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build witness images engines up down test test-vm sim chaos nightly nightly-tests bench lint generate clean
+.PHONY: help deps build client witness images engines up down test test-vm sim chaos nightly nightly-tests bench lint generate clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
 
-deps: ## install what the build and the tests need (Debian, as root)
-	@./provision/deps.sh
+# Who only builds, or starts a lab, is not asked for the tools of the tests.
+NEEDS = $(if $(filter-out build programs install up,$(MAKECMDGOALS)),test,$(if $(filter up,$(MAKECMDGOALS)),lab,build))
+
+deps: ## install what the build and the tests need (Debian, as root), or name the packages
+	@./provision/deps.sh $(NEEDS)
 
 include mk/programs.mk
 include mk/conformance.mk
@@ -32,9 +37,14 @@ include mk/versus.mk
 include mk/flannel.mk
 include mk/dashboard.mk
 include mk/release.mk
+include mk/install.mk
 
 build: deps programs ## build bin/skein with its programs
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/skein ./cmd/skein
+
+client: ## build bin/skein-client-OS-ARCH, without the daemon, for this machine or another [GOOS=darwin GOARCH=arm64]
+	CGO_ENABLED=0 $(GO) build -trimpath -tags clientonly -ldflags '$(LDFLAGS)' \
+		-o "bin/skein-client-$$($(GO) env GOOS)-$$($(GO) env GOARCH)$$($(GO) env GOEXE)" ./cmd/skein
 
 witness: ARCH ?= arm64
 witness: ## build bin/skein-arm64, or that of another ARCH, which is good for `skein witness` only

@@ -6,8 +6,9 @@
 PROGRAMS_DIR := build/programs
 PACKED_DIR := engine/programs/bin
 PROGRAMS := guard cni containerd-shim-runc-v2 runc pause
-# What `make deps` installs for them on Debian: gcc, libc.a and libseccomp.a.
-PROGRAMS_PACKAGES := gcc libc6-dev libseccomp-dev
+# RUNC_LINK=dynamic is for systems without libseccomp.a. That binary runs pods only on machines
+# with the same libseccomp and libc.
+export RUNC_LINK ?= static
 SMALL := -trimpath -ldflags '-s -w'
 
 .PHONY: programs programs-clean $(addprefix program-,$(PROGRAMS))
@@ -18,6 +19,9 @@ programs: $(addprefix program-,$(PROGRAMS)) ## build the static programs that sk
 		gzip -dc $(PACKED_DIR)/$$p.gz 2>/dev/null | cmp -s - $(PROGRAMS_DIR)/$$p || \
 		{ gzip -9nc $(PROGRAMS_DIR)/$$p >$(PACKED_DIR)/.$$p && mv $(PACKED_DIR)/.$$p $(PACKED_DIR)/$$p.gz; } || exit 1; \
 	done
+
+# Nothing is compiled before the tools have been checked, not even with -j.
+$(addprefix program-,$(PROGRAMS)) $(PROGRAMS_DIR)/runc $(PROGRAMS_DIR)/pause: | deps
 
 program-guard:
 	CGO_ENABLED=0 go build $(SMALL) -o $(PROGRAMS_DIR)/guard ./cmd/guard
@@ -34,7 +38,7 @@ program-runc: $(PROGRAMS_DIR)/runc
 $(PROGRAMS_DIR)/runc: tools/runc/go.mod tools/runc/go.sum
 	@mkdir -p $(PROGRAMS_DIR)
 	cd tools/runc && CGO_ENABLED=1 go build -trimpath -tags 'urfave_cli_no_docs netgo osusergo seccomp' \
-		-ldflags '-s -w -linkmode external -extldflags -static' \
+		-ldflags '-s -w -linkmode external$(if $(filter dynamic,$(RUNC_LINK)),, -extldflags -static)' \
 		-o $(CURDIR)/$@ github.com/opencontainers/runc
 	touch $@
 

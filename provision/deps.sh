@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Installs what is missing of the packages that the build and the tests need.
-# It asks dpkg only, so it is quick and needs no network and no root when all
-# is there.
+# Installs what is missing of the packages that the build and the tests need. It is quick, and needs
+# neither the network nor root, when all is there. On other systems than Debian it names the packages.
 #
-#   provision/deps.sh        what `make build`, `make up` and `make test` need
+#   provision/deps.sh build  what `make build` and `make install` need
+#   provision/deps.sh lab    what `make up` needs
+#   provision/deps.sh        what `make test` needs
 #   provision/deps.sh vm     what `make test-vm` needs as well
 #   provision/deps.sh browser  what `make browser` needs as well, beside Node.js
 #   provision/deps.sh syslog   the receiver that `make nightly` forwards logs to
@@ -28,18 +29,79 @@ if [[ ${1:-} == engines ]]; then
 	exit 0
 fi
 
-packages=(
-	gcc libc6-dev       # runc joins namespaces in C; pause is C
-	libseccomp-dev      # runc, for the RuntimeDefault profile
-	busybox-static      # the client of examples/hello
-	curl                # a client outside of the lab
-	dbus-daemon         # the bus of the tests' stand-in for logind
-	iproute2 nftables   # tests compare with what ip and nft print
-	util-linux          # tests enter namespaces with nsenter
-	xfsprogs            # volumes with xfs, and copies that share their blocks
-	udev                # tests give pods their links beside udevd
-	ca-certificates git # the Go modules, the version
-)
+cd "$(dirname "$0")/.."
+
+die() {
+	printf 'deps: %s\n' "$@" >&2
+	exit 1
+}
+
+check_go() {
+	local want have
+	want=$(awk '$1 == "go" { print $2 }' go.mod)
+	local remedy="install Go $want or newer from https://go.dev/dl"
+	[[ -z ${SUDO_USER:-} ]] || remedy+="; if you have it, keep your PATH: sudo env \"PATH=\$PATH\" make ..."
+	command -v go >/dev/null || die "Go was not found" "$remedy"
+	have=$(go env GOVERSION) || die "Go does not work here" "$remedy" # from 1.21 on, it fetches the version in go.mod
+	printf '%s\n' "go$want" "$have" | sort -CV || die "$have is too old" "$remedy"
+}
+
+[[ $(uname -s) == Linux ]] || die "a peer is built and runs only on Linux, and this is $(uname -s)" \
+	"use a virtual machine, or build the client alone with \`make client\`"
+[[ ${1:-} != lab ]] || provision/labcheck.sh
+check_go
+
+# Debian and its derivatives get their packages installed. Elsewhere dpkg may exist without managing anything.
+# shellcheck source=/dev/null
+case " $(. "${OS_RELEASE:-/etc/os-release}" && echo "${ID:-} ${ID_LIKE:-}") " in
+*" debian "* | *" ubuntu "*) family=debian ;;
+*" fedora "* | *" rhel "*) family=fedora ;;
+*" arch "*) family=arch ;;
+*) family=other ;;
+esac
+
+has() { command -v "$1" >/dev/null; }
+has_library() { has gcc && [[ $(gcc -print-file-name="$1") == /* ]]; }
+has_static() { has "$1" && ! ldd "$(command -v "$1")" &>/dev/null; }
+
+# need TEST ARGUMENT DEBIAN FEDORA ARCH notes the package that is missing if the test fails.
+missing=()
+need() {
+	"$1" "$2" && return
+	case $family in
+	debian) missing+=("$3") ;;
+	fedora) missing+=("$4") ;;
+	arch) missing+=("$5") ;;
+	*) missing+=("$2") ;;
+	esac
+}
+
+need has git git git git                                    # the version
+need has gcc gcc gcc gcc                                    # runc joins namespaces in C; pause is C
+need has pkg-config pkg-config pkgconf-pkg-config pkgconf   # finds libseccomp
+need has_library libc.a libc6-dev glibc-static glibc
+if [[ $family == fedora || $family == arch || ${RUNC_LINK:-} == dynamic ]]; then
+	need has_library libseccomp.so libseccomp-dev libseccomp-devel libseccomp
+fi
+if [[ ${RUNC_LINK:-} != dynamic && $family != arch ]]; then
+	need has_library libseccomp.a libseccomp-dev libseccomp-static -
+fi
+if [[ ${1:-} != build ]]; then
+	need has_static busybox busybox-static busybox busybox # the client of examples/hello
+fi
+if [[ ${1:-} != build && ${1:-} != lab ]]; then
+	PATH=$PATH:/usr/sbin:/sbin
+	need has curl curl curl curl                      # a client outside of the lab
+	need has dbus-daemon dbus-daemon dbus-daemon dbus # the bus of the tests' stand-in for logind
+	need has ip iproute2 iproute iproute2             # tests compare with what ip and nft print
+	need has nft nftables nftables nftables
+	need has nsenter util-linux util-linux util-linux # tests enter namespaces
+	need has mkfs.xfs xfsprogs xfsprogs xfsprogs      # volumes with xfs, and copies that share their blocks
+	need has udevadm udev systemd-udev systemd        # tests give pods their links beside udevd
+fi
+
+# These are known by their names in Debian only.
+packages=(ca-certificates)
 foreign=()
 if [[ ${1:-} == vm ]]; then
 	packages+=(qemu-system-x86 qemu-system-arm qemu-utils qemu-user-static mmdebstrap openssh-client e2fsprogs nbdkit)
@@ -57,16 +119,23 @@ elif [[ ${1:-} == release ]]; then
 	done
 fi
 
-if ! command -v go >/dev/null; then
-	echo "deps: go: not found; install Go 1.26 or newer (https://go.dev/dl)" >&2
-	exit 1
-fi
-if ! command -v dpkg-query >/dev/null; then
-	echo "deps: this is no Debian; install the equivalents of: ${packages[*]}" >&2
+if [[ $family != debian ]]; then
+	problems=()
+	if ((${#missing[@]} > 0)); then
+		case $family in
+		fedora) problems+=("packages are missing; as root: dnf install ${missing[*]}") ;;
+		arch) problems+=("packages are missing; as root: pacman -S --needed ${missing[*]}") ;;
+		*) problems+=("install the packages that provide: ${missing[*]}") ;;
+		esac
+	fi
+	if [[ ${RUNC_LINK:-} != dynamic ]] && ! has_library libseccomp.a; then
+		problems+=("if your system has no package with libseccomp.a, as Arch has not, add RUNC_LINK=dynamic to the make command")
+	fi
+	((${#problems[@]} == 0)) || die "${problems[@]}"
+	((${#packages[@]} == 1)) || echo "deps: this is not Debian; install the equivalents of: ${packages[*]}" >&2
 	exit 0
 fi
 
-missing=()
 for p in "${packages[@]}"; do
 	# shellcheck disable=SC2016 # the format is dpkg's
 	status=$(dpkg-query -W -f ' ${db:Status-Status}' "$p" 2>/dev/null) || true # one for each architecture
@@ -75,14 +144,11 @@ done
 if ((${#missing[@]} == 0)); then
 	exit 0
 fi
-if ((EUID != 0)); then
-	echo "deps: missing packages; as root: apt-get install ${missing[*]}" >&2
-	exit 1
-fi
+((EUID == 0)) || die "packages are missing; as root: apt-get install ${missing[*]}"
 echo "deps: installing ${missing[*]}" >&2
 export DEBIAN_FRONTEND=noninteractive
 for arch in "${foreign[@]}"; do
 	dpkg --add-architecture "$arch"
 done
 apt-get update -q >&2
-apt-get install -q -y --no-install-recommends "${missing[@]}" >&2
+apt-get -o DPkg::Lock::Timeout=300 install -q -y --no-install-recommends "${missing[@]}" >&2

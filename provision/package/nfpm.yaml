@@ -15,6 +15,7 @@ contents:
   - {src: bin/skein, dst: /usr/bin/skein, file_info: {mode: 0755}}
   - {src: lib/systemd/system/skein.service, dst: /lib/systemd/system/skein.service, packager: deb}
   - {src: lib/systemd/system/skein.service, dst: /usr/lib/systemd/system/skein.service, packager: rpm}
+  - {src: share/skein/skein.openrc, dst: /usr/share/skein/skein.openrc}
   - {src: share/man/man1/skein.1.gz, dst: /usr/share/man/man1/skein.1.gz}
   - {src: share/bash-completion/completions/skein, dst: /usr/share/bash-completion/completions/skein}
   - {src: share/fish/vendor_completions.d/skein.fish, dst: /usr/share/fish/vendor_completions.d/skein.fish}
