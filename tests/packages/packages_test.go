@@ -144,6 +144,8 @@ func TestTheRPMIsInstalledAndRemoved(t *testing.T) {
 	m.receive("/root", from+"/install.sh "+from+"/*.rpm")
 	host(t, `cp -Lrn --parents /usr/bin/rpm /usr/lib/rpm $(ldd /usr/bin/rpm | grep -o '/lib/[^ ]*') %s || true`, m.root)
 	m.run(`rm /etc/debian_version; printf '#!/bin/sh\nexec /usr/bin/rpm --force-debian "$@"\n' >/usr/local/bin/rpm; chmod +x /usr/local/bin/rpm`)
+	m.run("mkdir -p /etc/rpm; echo '%_pkgverify_level all' >/etc/rpm/macros") // the default from RPM 6 on
+	m.refuses("rpm --upgrade *.rpm", "no signature")
 	m.run("sh install.sh; systemctl is-enabled skein; skein up --detach")
 	m.await(isWatched)
 	m.refuses("rpm --erase skein", "this machine is a peer")
