@@ -2,14 +2,15 @@
 
 COMMIT  ?= HEAD
 ARCHES  ?= amd64 arm64
+CLIENTS ?= darwin/amd64 darwin/arm64 windows/amd64
 # Flags for the compiler get into the programs' build IDs: only builds with the same ones are equal.
 export RELEASE_GOFLAGS ?=
 
 .PHONY: release version test-packages docs-test
 
-release: ## programs, packages, image, SBOM and air-gap bundle of a commit, into build/release [COMMIT=HEAD] [ARCHES='amd64 arm64']
+release: ## programs, packages, image, SBOM, air-gap bundle and clients of a commit, into build/release [COMMIT=HEAD] [ARCHES='amd64 arm64'] [CLIENTS=]
 	@./provision/deps.sh release $(ARCHES)
-	rm -rf build/release && ./provision/release.sh build/release $(COMMIT) $(ARCHES)
+	rm -rf build/release && RELEASE_CLIENTS='$(CLIENTS)' ./provision/release.sh build/release $(COMMIT) $(ARCHES)
 
 version:
 	@echo $(VERSION)

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Makes the files of a release from a commit; docs/install.md lists them.
 #
-#   provision/release.sh DIRECTORY COMMIT ARCH...
+#   [RELEASE_CLIENTS='OS/ARCH...'] provision/release.sh DIRECTORY COMMIT ARCH...
 #
 # Nothing of the working tree, the clock or the paths of this machine gets into them: the same commit gives
 # the same bytes wherever Go and the packages of provision/deps.sh have the same versions.
 set -euo pipefail
 shopt -s inherit_errexit
+self=$(realpath "$0")
 cd "$(dirname "$0")/.."
 
 mkdir -p "$1"
@@ -17,12 +18,16 @@ shift 2
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 umask 022
-export LC_ALL=C TZ=UTC GOFLAGS="-buildvcs=false -trimpath ${RELEASE_GOFLAGS:-}" CGO_ENABLED=0
+export LC_ALL=C TZ=UTC GOFLAGS="-buildvcs=false -trimpath ${RELEASE_GOFLAGS:-}" CGO_ENABLED=0 RUNC_LINK=static
 SOURCE_DATE_EPOCH=$(git show -s --format=%ct "$commit")
 export SOURCE_DATE_EPOCH
 git clone --quiet --shared --no-checkout . "$work/src"
 git -C "$work/src" checkout --quiet --detach "$commit"
 cd "$work/src"
+if ! cmp -s "$self" provision/release.sh; then # only the commit's own script knows its files
+	provision/release.sh "$out" "$commit" "$@"
+	exit
+fi
 native=$(go env GOHOSTARCH)
 # Package managers must see which of two is the later.
 version=$(make -s version)
@@ -47,15 +52,8 @@ build() {
 
 # The files below /usr that are the same for all machines.
 write_common() {
-	local skein=$work/skein-$native share=$work/tree/skein/share
-	install -D -m 0644 -t "$work/tree/skein/lib/systemd/system" provision/package/skein.service
-	install -D -m 0644 -t "$share/doc/skein" LICENSE provision/package/config.yaml
+	provision/package/stage.sh "$work/skein-$native" "$work/tree/skein"
 	install -m 0755 provision/package/{installed,removing}.sh "$work/tree"
-	mkdir -p "$share"/{man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
-	"$skein" manual man | gzip -9n >"$share/man/man1/skein.1.gz"
-	"$skein" completion bash >"$share/bash-completion/completions/skein"
-	"$skein" completion zsh >"$share/zsh/site-functions/_skein"
-	"$skein" completion fish >"$share/fish/vendor_completions.d/skein.fish"
 }
 
 package() {
@@ -84,6 +82,13 @@ bundle() {
 	archive -C "$dir/.." skein >"$out/skein-$1.airgap.tar"
 }
 
+# build_client OS ARCH
+build_client() {
+	echo "release: building the client for $1/$2" >&2
+	GOOS=$1 GOARCH=$2 make -s client
+	install -m 0755 bin/skein-client-"$1-$2"* "$out"
+}
+
 nfpm=$(cd tools/nfpm && go tool -n nfpm)
 go build -o "$work/release" ./cmd/release
 for arch in $(printf '%s\n' "$native" "$@" | awk '!seen[$0]++'); do build "$arch"; done
@@ -93,6 +98,7 @@ sums=$(cd "$out" && sha256sum -- *.deb *.rpm *.tar.gz)
 script=$(<provision/package/install.sh)
 echo "${script/@SUMS@/$sums}" >"$out/install.sh"
 for arch; do bundle "$arch"; done
+for platform in ${RELEASE_CLIENTS:-}; do build_client "${platform%/*}" "${platform#*/}"; done
 cd "$out"
 sums=$(sha256sum -- *)
 echo "$sums" >SHA256SUMS
