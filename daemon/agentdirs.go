@@ -28,6 +28,10 @@ type agentDir struct {
 	// shared names may belong to other programs of the machine: files there are in use,
 	// and are not covered.
 	shared bool
+	// engine is set for the directory of containerd's socket, into which another containerd may move.
+	engine bool
+	// ceded is set if the name belongs to a program that is installed, even while it has no files there.
+	ceded bool
 }
 
 const wellKnownKubeletDir = "/var/lib/kubelet"
@@ -48,7 +52,10 @@ func (c *Config) listAgentDirs() []agentDir {
 		{own: filepath.Join(c.DataDir, "containers"), wellKnown: "/var/log/containers"},
 	}
 	if e, err := newEngine(*c, "", nil); err == nil && e.Embedded() { // another engine has its own
-		dirs = append(dirs, agentDir{e.AgentDir(), "/run/containerd", true}, agentDir{e.CNIConfDir(), "/etc/cni/net.d", true})
+		dirs = append(dirs,
+			agentDir{own: e.AgentDir(), wellKnown: "/run/containerd", shared: true, engine: true, ceded: !e.OwnsAgentSocket()},
+			agentDir{own: e.CNIConfDir(), wellKnown: "/etc/cni/net.d", shared: true},
+		)
 	}
 	return slices.DeleteFunc(dirs, func(d agentDir) bool { return d.own == d.wellKnown })
 }
@@ -60,6 +67,10 @@ func (c *Config) listAgentDirs() []agentDir {
 func bindAgentDirs(ctx context.Context, c Config, log *slog.Logger) agentDirs {
 	var got []string
 	for _, d := range c.listAgentDirs() {
+		if d.ceded {
+			log.InfoContext(ctx, "directory is left to the machine's own containerd", "directory", d.wellKnown)
+			continue
+		}
 		if err := d.bindDir(); err != nil {
 			log.WarnContext(ctx, "agents that expect this directory find another one", "directory", d.wellKnown, "is", d.own, "err", err)
 			got = append(got, d.own)
@@ -137,16 +148,44 @@ func isSameFile(a, b string) (bool, error) {
 func unbindAgentDirs(c Config, unmountBelow func(string) error) error {
 	var errs []error
 	for _, d := range c.listAgentDirs() {
-		if bound, err := isSameFile(d.own, d.wellKnown); err != nil || !bound {
-			continue // never bound, or another's
-		}
-		if err := unmountBelow(d.wellKnown); err != nil {
-			errs = append(errs, err)
-			continue
-		}
-		if err := unix.Unmount(d.wellKnown, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
-			errs = append(errs, fmt.Errorf("unmount %s: %w", d.wellKnown, err))
-		}
+		errs = append(errs, d.unbindDir(unmountBelow))
 	}
 	return errors.Join(errs...)
+}
+
+func (d agentDir) unbindDir(unmountBelow func(string) error) error {
+	if bound, _ := isSameFile(d.own, d.wellKnown); !bound {
+		return nil // never bound, or another's
+	}
+	if d.engine && d.hasGuest() {
+		return d.handOver()
+	}
+	if err := unmountBelow(d.wellKnown); err != nil {
+		return err
+	}
+	if err := unix.Unmount(d.wellKnown, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
+		return fmt.Errorf("unmount %s: %w", d.wellKnown, err)
+	}
+	return nil
+}
+
+// hasGuest reports whether the directory has more than the socket that the peer puts there. A
+// containerd that was installed after the directory was bound keeps its state in it.
+func (d agentDir) hasGuest() bool {
+	files, _ := os.ReadDir(d.own) // what cannot be read has nothing to spare
+	return slices.ContainsFunc(files, func(f os.DirEntry) bool { return f.Name() != "containerd.sock" })
+}
+
+// handOver moves the directory out of the state directory, which is about to be cleared. It stays
+// mounted at its well-known name with all that is below it, until the machine reboots.
+func (d agentDir) handOver() error {
+	stateDir := filepath.Dir(d.own)
+	aside, err := os.MkdirTemp(filepath.Dir(stateDir), "containerd-")
+	if err == nil {
+		err = unix.Rename(d.own, aside) // unlike os.Rename it replaces an empty directory
+	}
+	if err != nil {
+		return fmt.Errorf("leave %s to the containerd that uses it (stop that one, then try again): %w", d.wellKnown, err)
+	}
+	return nil
 }

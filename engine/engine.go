@@ -16,11 +16,10 @@ import (
 	"path/filepath"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/engine/containerd"
 	"skein.dev/skein/engine/programs"
+	"skein.dev/skein/internal/host/userns"
 )
 
 // maxStateDir is the maximum length of the state directory's path. The longest
@@ -141,6 +140,10 @@ func (e *Engine) CNIVersion() string {
 // look for /run/containerd.
 func (e *Engine) AgentDir() string { return filepath.Join(e.cfg.StateDir, "agents") }
 
+// OwnsAgentSocket reports whether agents are to find this engine in /run/containerd. They are not
+// if the machine has a containerd of its own.
+func (e *Engine) OwnsAgentSocket() bool { return e.Embedded() && !containerd.IsAnotherInstalled() }
+
 // ProgramsDir returns the directory into which [Engine.Prepare] unpacks guard,
 // cni, shim, runc and pause.
 func (e *Engine) ProgramsDir() string { return filepath.Join(e.cfg.DataDir, "programs") }
@@ -201,7 +204,7 @@ func (e *Engine) Prepare(ctx context.Context) error {
 	}
 	// The root file systems of containers are below it. The root user of a user
 	// namespace has no rights of its own on the machine, but must get there.
-	if err := os.Chmod(e.cfg.StateDir, 0o711); err != nil {
+	if err := errors.Join(os.Chmod(e.cfg.StateDir, 0o711), os.Chmod(s.State, 0o711)); err != nil {
 		return fmt.Errorf("open engine directory: %w", err)
 	}
 	if err := e.writeConfig(); err != nil {
@@ -237,18 +240,9 @@ func (e *Engine) makeSettings() containerdSettings {
 		CNIBinDirs:       append([]string{e.ProgramsDir()}, e.cfg.CNIBinDirs...),
 		CNIConfDir:       e.cfg.CNIConfDir,
 		RestrictOOMScore: !mayLowerOOMScores(),
+		DisableAppArmor:  userns.Inside(),
+		PodSysctls:       MaySetPodSysctls(),
 	}
-}
-
-// mayLowerOOMScores reports whether this process has CAP_SYS_RESOURCE. The
-// guard starts containerd with the same capabilities.
-func mayLowerOOMScores() bool {
-	hdr := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
-	var data [2]unix.CapUserData
-	if err := unix.Capget(&hdr, &data[0]); err != nil {
-		return false
-	}
-	return data[0].Effective&(1<<unix.CAP_SYS_RESOURCE) != 0
 }
 
 func socketPath(endpoint string) string { return strings.TrimPrefix(endpoint, "unix://") }

@@ -19,6 +19,8 @@ type containerdSettings struct {
 	CNIBinDirs       []string
 	CNIConfDir       string
 	RestrictOOMScore bool
+	DisableAppArmor  bool // in a user namespace, where profiles may not be loaded
+	PodSysctls       bool // pods may use low ports and ping without capabilities
 }
 
 // configVersion is the version of containerd's configuration that is written.
@@ -61,8 +63,16 @@ func renderConfig(s containerdSettings) string {
 type writeLine func(indent int, format string, args ...any)
 
 // renderImages writes the settings of the image service.
+//
+// By default containerd syncs its record of an unpacked layer but not the layer's files, so a
+// power cut leaves empty files that no later pull replaces. The diff service unpacks imports and
+// images from other peers. Pulls use it only if they are local: the transfer service cannot sync.
 func renderImages(line writeLine, s containerdSettings) {
+	line(1, "[plugins.'io.containerd.service.v1.diff-service']")
+	line(2, "sync_fs = true")
 	line(1, "[plugins.'io.containerd.cri.v1.images']")
+	line(2, "use_local_image_pull = true")
+	line(2, "image_pull_with_sync_fs = true")
 	line(2, "snapshotter = %s", quoteTOML(snapshotter))
 	line(2, "stats_collect_period = 60 # walks the snapshots, and no one evicts by image disk use yet")
 	line(2, "[plugins.'io.containerd.cri.v1.images'.pinned_images]")
@@ -75,10 +85,11 @@ func renderImages(line writeLine, s containerdSettings) {
 func renderRuntime(line writeLine, s containerdSettings) {
 	line(1, "[plugins.'io.containerd.cri.v1.runtime']")
 	line(2, "restrict_oom_score_adj = %t", s.RestrictOOMScore)
+	line(2, "disable_apparmor = %t", s.DisableAppArmor)
 	line(2, "disable_hugetlb_controller = false")
 	line(2, "netns_mounts_under_state_dir = true")
-	line(2, "enable_unprivileged_ports = true")
-	line(2, "enable_unprivileged_icmp = true")
+	line(2, "enable_unprivileged_ports = %t", s.PodSysctls)
+	line(2, "enable_unprivileged_icmp = %t", s.PodSysctls)
 	line(2, "stats_collect_period = '10s' # containerd's 1s is a third of its idle CPU")
 	line(2, "[plugins.'io.containerd.cri.v1.runtime'.cni]")
 	line(3, "bin_dirs = [%s]", joinQuoted(s.CNIBinDirs))

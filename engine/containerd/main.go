@@ -9,11 +9,9 @@ package containerd
 import (
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"runtime/debug"
 	"strings"
-	"time"
 
 	"github.com/containerd/containerd/v2/cmd/containerd/command"
 	"github.com/containerd/containerd/v2/version"
@@ -52,28 +50,11 @@ func Main(ctx context.Context, args []string) error {
 		libcni.CacheDir = dir
 	}
 	if socket, link, ok := strings.Cut(os.Getenv(SocketLink), ":"); ok {
-		go linkSocket(ctx, socket, link)
+		// Only the server has that variable, not a run that checks a configuration.
+		if err := loadDefaultProfile(ctx); err != nil {
+			fmt.Fprintln(os.Stderr, "containers get containerd's unchanged AppArmor profile:", err)
+		}
+		go linkSocket(ctx, socket, link, IsAnotherInstalled())
 	}
 	return command.App().Run(ctx, args)
-}
-
-// linkSocket gives the socket its second name once containerd listens on it.
-func linkSocket(ctx context.Context, socket, link string) {
-	_ = os.Remove(link) // of an earlier start; there may be none
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if conn, err := (&net.Dialer{}).DialContext(ctx, "unix", socket); err == nil {
-			_ = conn.Close()
-			if err := os.Link(socket, link); err != nil {
-				fmt.Fprintln(os.Stderr, "agents do not find containerd's socket:", err)
-			}
-			return
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
 }
