@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 	"k8s.io/mount-utils"
 	"k8s.io/utils/exec"
+
+	"skein.dev/skein/internal/host/blkid"
 )
 
 // NodeGetCapabilities implements CSI.
@@ -41,7 +43,7 @@ func (d *Driver) NodeGetInfo(context.Context, *csi.NodeGetInfoRequest) (*csi.Nod
 
 // NodeStageVolume implements CSI: it mounts the volume's file system once for
 // all pods of the node, and makes it when the volume is new.
-func (d *Driver) NodeStageVolume(_ context.Context, req *csi.NodeStageVolumeRequest) (*csi.NodeStageVolumeResponse, error) {
+func (d *Driver) NodeStageVolume(ctx context.Context, req *csi.NodeStageVolumeRequest) (*csi.NodeStageVolumeResponse, error) {
 	if req.VolumeId == "" || req.StagingTargetPath == "" || req.VolumeCapability == nil {
 		return nil, status.Error(codes.InvalidArgument, "a volume id, a staging path and a capability are required")
 	}
@@ -57,7 +59,7 @@ func (d *Driver) NodeStageVolume(_ context.Context, req *csi.NodeStageVolumeRequ
 		return nil, err
 	}
 	if m := req.VolumeCapability.GetMount(); m != nil {
-		return &csi.NodeStageVolumeResponse{}, internalError(d.mountImage(req.VolumeId, req.StagingTargetPath, m))
+		return &csi.NodeStageVolumeResponse{}, internalError(d.mountImage(ctx, req.VolumeId, req.StagingTargetPath, m))
 	}
 	dev, err := attachDevice(d.volumes.pathOf(req.VolumeId), false)
 	if err != nil {
@@ -68,8 +70,11 @@ func (d *Driver) NodeStageVolume(_ context.Context, req *csi.NodeStageVolumeRequ
 }
 
 // mountImage mounts the file system of the volume at dir.
-func (d *Driver) mountImage(id, dir string, m *csi.VolumeCapability_MountVolume) error {
+func (d *Driver) mountImage(ctx context.Context, id, dir string, m *csi.VolumeCapability_MountVolume) error {
 	if mounted, err := d.isMounted(dir); err != nil || mounted {
+		return err
+	}
+	if err := blkid.Check(ctx); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(dir, 0o750); err != nil {
@@ -83,7 +88,7 @@ func (d *Driver) mountImage(id, dir string, m *csi.VolumeCapability_MountVolume)
 	kind := m.FsType
 	options, discards := dropDiscard(m.MountFlags)
 	if discards {
-		d.cfg.Log.Warn("volume is mounted without the option discard, which would give its reserved space away", "volume", id)
+		d.cfg.Log.WarnContext(ctx, "volume is mounted without the option discard, which would give its reserved space away", "volume", id)
 	}
 	if kind == "" {
 		kind = "ext4"

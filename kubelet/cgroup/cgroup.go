@@ -71,7 +71,20 @@ func parseMounts(mountinfo []byte) []hierarchy {
 		out = slices.DeleteFunc(out, func(o hierarchy) bool { return o.dir == h.dir })
 		out = append(out, h)
 	}
-	return out
+	return dropStrayV1(out)
+}
+
+// dropStrayV1 leaves out the cgroup v1 mounts of a machine that uses v2, such as the net_cls of
+// some VPN clients. A machine uses v1 if one of the controllers that limit pods is there.
+func dropStrayV1(all []hierarchy) []hierarchy {
+	isV1 := func(h hierarchy) bool { return !h.unified }
+	limitsPods := func(h hierarchy) bool {
+		return isV1(h) && slices.ContainsFunc([]string{"cpu", "memory", "pids"}, h.hasController)
+	}
+	if slices.ContainsFunc(all, limitsPods) || !slices.ContainsFunc(all, func(h hierarchy) bool { return h.unified }) {
+		return all
+	}
+	return slices.DeleteFunc(all, isV1)
 }
 
 // Unified reports whether the node has only cgroup v2.

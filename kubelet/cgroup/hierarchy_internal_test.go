@@ -25,6 +25,12 @@ func TestTheMountedHierarchies(t *testing.T) {
 			want: []string{"/sys/fs/cgroup/unified", "/sys/fs/cgroup/cpu,cpuacct", "/sys/fs/cgroup/memory"},
 		},
 		{
+			rule: "a VPN client's v1 mount does not make a v2 machine a v1 machine",
+			mountinfo: "30 23 0:26 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n" +
+				"90 30 0:50 / /sys/fs/cgroup/net_cls rw - cgroup net_cls rw,net_cls",
+			want: []string{"/sys/fs/cgroup"}, unified: true,
+		},
+		{
 			rule: "what is mounted over another hides it",
 			mountinfo: "31 30 0:27 / /sys/fs/cgroup rw - cgroup cgroup rw,cpu\n" +
 				"32 30 0:28 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw",

@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/mount-utils"
 	"k8s.io/utils/exec"
+
+	"skein.dev/skein/internal/host/blkid"
 )
 
 // diskMount says how the file system of a block device is mounted for a pod.
@@ -34,7 +36,7 @@ func (s *Set) mountDisk(ctx context.Context, pod *corev1.Pod, m diskMount, find 
 		return v, err
 	}
 	if !mounted {
-		if err := m.mountFound(find); err != nil {
+		if err := m.mountFound(ctx, find); err != nil {
 			return v, err
 		}
 	}
@@ -45,7 +47,10 @@ func (s *Set) mountDisk(ctx context.Context, pod *corev1.Pod, m diskMount, find 
 	return v, nil
 }
 
-func (m diskMount) mountFound(find func() (string, error)) error {
+func (m diskMount) mountFound(ctx context.Context, find func() (string, error)) error {
+	if err := blkid.Check(ctx); err != nil {
+		return err
+	}
 	device, err := find()
 	if err != nil {
 		return err
