@@ -180,6 +180,7 @@ func (w *podWorker) cleanUpPod(ctx context.Context, pod *corev1.Pod) error {
 // killContainer runs the container's preStop hook and then stops it. The hook's
 // time is part of the grace period.
 func (w *podWorker) killContainer(ctx context.Context, pod *corev1.Pod, a lifecycle.Action) *lifecycle.Failure {
+	w.markInterrupted(ctx, pod, a)
 	end := time.Now().Add(a.Grace)
 	w.recordEvent(corev1.EventTypeNormal, "Killing", "Killing", killingEventText(a), a.Name)
 	c := spec.Container(pod, a.Name)

@@ -25,7 +25,7 @@ func (w *podWorker) dispatchActions(ctx context.Context, pod *corev1.Pod, plan l
 		}
 	}
 	if w.cancelActions != nil {
-		if w.startingPod && (pod.DeletionTimestamp != nil || plan.Stopped) {
+		if w.startingPod && (pod.DeletionTimestamp != nil || plan.Stopped || w.k.haltGrace(pod) != nil) {
 			w.cancelActions() // do not pull images for a pod that is ending
 		}
 		return // the rest of the plan is made again when the list has ended

@@ -67,6 +67,8 @@ type Kubelet struct {
 	sharedCPUsChanged chan struct{}
 
 	workers *podWorkers
+	// haltedStages is how many stages of [Kubelet.HaltPods] have begun.
+	haltedStages atomic.Int32
 }
 
 // watchedInformer is an informer that must be synced before pods run, with the

@@ -30,6 +30,7 @@ const newLocalImage = "example.test/app:1"
 // node is one kubelet on a runtime in memory and an API in memory.
 type node struct {
 	*testing.T
+	kubelet         *kubelet.Kubelet
 	client          kubernetes.Interface
 	runtime         *critest.Runtime
 	dir             string
@@ -86,6 +87,7 @@ func (n *node) start() {
 		n.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
+	n.kubelet = k
 	cfg.Kit.Informers.Start(ctx.Done())
 	done := make(chan error, 1)
 	go func() { done <- k.Run(ctx) }()

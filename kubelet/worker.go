@@ -252,6 +252,7 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 		}
 		return now.Add(time.Second), false // without knowing what runs, any action could be wrong
 	}
+	containers = w.failInterrupted(containers)
 	defer w.k.podsAPI.WakeWatchers()
 	defer w.measureSync(now, len(sandboxes) == 0)
 	w.mu.Lock()
@@ -388,6 +389,7 @@ func (w *podWorker) makeMachineInput(pod *corev1.Pod, gone bool, sandboxes []lif
 		PostStartRunning: w.runningPostStartHooks(), Busy: w.cancelActions != nil, Runtime: w.k.node.runtimeName(), HostIPs: w.k.cfg.hostIPs(),
 		MaxRestartDelay: w.k.cfg.maxRestartDelay(),
 		HoldsDevices:    w.k.devices.isHolding(w.uid),
+		Halt:            w.k.haltGrace(pod),
 	}
 	w.mu.Lock()
 	in.Evicted = w.evicted

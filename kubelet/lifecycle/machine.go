@@ -85,6 +85,7 @@ type Machine struct {
 	stoppedSandboxes map[string]bool                    // sandbox ids
 	removedExits     map[string]*corev1.ContainerStatus // by container name: what planRestartAll has removed
 	graceEnd         time.Time                          // end of the grace period; zero until the pod is stopped
+	haltEnd          time.Time                          // end of the grace period of Input.Halt
 	cleaned          bool
 	volumesReleased  bool
 	restartingAll    bool // see planRestartAll
@@ -177,6 +178,8 @@ func (m *Machine) Plan(in Input, now time.Time) Plan {
 		v.planTermination()
 	case v.isFinished():
 		v.planFinished()
+	case in.Halt != nil:
+		v.planHalt()
 	default:
 		v.planRunning()
 	}

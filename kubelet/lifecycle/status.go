@@ -137,7 +137,7 @@ func (v *planner) isStarted(s *corev1.Container, c *Container) bool {
 
 // isReady reports whether the container may receive traffic.
 func (v *planner) isReady(s *corev1.Container, c *Container) bool {
-	if !v.isStarted(s, c) {
+	if !v.isStarted(s, c) || v.in.Halt != nil {
 		return false
 	}
 	if s.ReadinessProbe == nil {

@@ -109,6 +109,24 @@ func (v *planner) planFinished() {
 	}
 }
 
+// WhyHalted is the reason of the kills that [Input.Halt] causes.
+const WhyHalted = "Stopping container because the machine is shutting down"
+
+// planHalt stops the containers and then the sandbox. Volumes and devices stay the pod's.
+func (v *planner) planHalt() {
+	if v.machine.haltEnd.IsZero() {
+		v.machine.haltEnd = v.now.Add(min(*v.in.Halt, v.podGrace()))
+	}
+	if v.killContainers(WhyHalted, max(0, v.machine.haltEnd.Sub(v.now))) || v.in.Busy {
+		return
+	}
+	for _, s := range v.in.Sandboxes {
+		if s.Ready && !v.machine.stoppedSandboxes[s.ID] && !v.mustBackOff("") {
+			v.addAction(Action{Op: StopSandbox, ID: s.ID})
+		}
+	}
+}
+
 // planDeviceRelease has the devices of a stopped pod released, and reports whether it has any.
 // The sandbox goes first, as network devices are inside it. The containers stay until then:
 // the final phase is held back, and is told from their exit codes.

@@ -104,6 +104,9 @@ type Input struct {
 	Rejected *Rejection
 	// Evicted is why the node has evicted the pod; nil if it has not.
 	Evicted *Rejection
+	// Halt is the grace period with which the pod stops because the machine shuts down; nil
+	// if it does not. The pod is not finished by that: it starts again once Halt is nil.
+	Halt *time.Duration
 	// MaxRestartDelay is the longest back-off of a crashing container; 0 means five minutes.
 	MaxRestartDelay time.Duration
 	// Runtime is the runtime's name, the prefix of container ids in the API.

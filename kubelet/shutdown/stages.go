@@ -39,6 +39,10 @@ func NewStages(s *v1beta1.KubeletConfiguration) Stages {
 	return out
 }
 
+// HaltStages returns the stages in which pods are stopped when the service manager shuts the
+// machine down. Critical pods go last, because the others may need their network or storage.
+func HaltStages() Stages { return Stages{{0, 2 * time.Minute}, {criticalPriority, 30 * time.Second}} }
+
 // Total returns how long all stages may take.
 func (s Stages) Total() time.Duration {
 	var sum time.Duration
