@@ -33,7 +33,7 @@ const (
 // be Ready, which after a power cut takes other machines; and it ends as the small program of the guard.
 func newService(c Config) *cobra.Command {
 	p := peerFlags{ignoresFileVIP: true}
-	var onlyAsk bool
+	var onlyAsk, halt bool
 	cmd := &cobra.Command{
 		Use: "service", Short: "Start this machine's peer unless it runs, and stand for it (systemd does this)", Hidden: true, Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -54,6 +54,9 @@ func newService(c Config) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if halt {
+				return guard.Halt(cmd.Context(), peer.StateDir)
+			}
 			runs, err := guard.IsRunning(cmd.Context(), peer.StateDir)
 			if err == nil && !runs {
 				err = c.startForService(cmd, &p)
@@ -66,6 +69,7 @@ func newService(c Config) *cobra.Command {
 	}
 	p.addFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&onlyAsk, "is-peer", false, "do nothing, but fail unless the machine has a peer (the packages ask before they go)")
+	cmd.Flags().BoolVar(&halt, "shutdown", false, "stop the pods with their grace periods, then the peer (for init systems other than systemd, when the machine shuts down)")
 	return cmd
 }
 

@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/dnsaddon"
@@ -138,11 +139,7 @@ func (n *node) writeNames() error {
 	if err != nil {
 		return fmt.Errorf("encode names: %w", err)
 	}
-	path := filepath.Join(n.StateDir, namesFile)
-	if err := os.WriteFile(path+".new", raw, 0o600); err != nil {
-		return fmt.Errorf("write names: %w", err)
-	}
-	if err := os.Rename(path+".new", path); err != nil {
+	if err := atomicfile.Write(filepath.Join(n.StateDir, namesFile), raw, 0o600); err != nil {
 		return fmt.Errorf("write names: %w", err)
 	}
 	return nil
@@ -287,9 +284,9 @@ func dnsSockets(s settings) []guard.Socket {
 	for _, a := range s.dnsAddresses() {
 		at := net.JoinHostPort(a.String(), "53")
 		for range each {
-			out = append(out, guard.Socket{Network: "udp", Address: at})
+			out = append(out, guard.Socket{Network: "udp", Address: at, BesideWildcard: true})
 		}
-		out = append(out, guard.Socket{Network: "tcp", Address: at})
+		out = append(out, guard.Socket{Network: "tcp", Address: at, BesideWildcard: true})
 	}
 	return out
 }

@@ -40,6 +40,8 @@ const (
 	tryProgram   Act = "try-program"
 	keepProgram  Act = "keep-program"
 	replaceGuard Act = "replace-guard"
+	// haltPods is for the daemon: see [ServeHalt].
+	haltPods Act = "halt-pods"
 )
 
 type request struct {

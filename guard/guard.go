@@ -239,7 +239,7 @@ func (s *Supervisor) openSharedSockets(ctx context.Context) sockets {
 	defer s.sharedMu.Unlock()
 	if s.sharedSockets == nil && len(s.cfg.Sockets) > 0 {
 		var err error
-		if s.sharedSockets, err = openSockets(ctx, s.cfg.Sockets); err != nil {
+		if s.sharedSockets, err = openSockets(ctx, s.cfg.StateDir, s.cfg.Sockets); err != nil {
 			s.cfg.Log.WarnContext(ctx, "cannot open the shared sockets", "error", err)
 		}
 	}

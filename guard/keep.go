@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"os"
 	"os/exec"
@@ -20,9 +21,12 @@ func Start(program, config, log string) (*exec.Cmd, error) {
 		return nil, err
 	}
 	defer out.Close()
-	cmd := exec.Command(program, config)              //nolint:noctx // it outlives the caller
-	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true} // an interrupt at the terminal is for the caller alone
+	// The caller's shell may have left descriptors open, such as a lock or a pipe on which it waits.
+	_ = unix.CloseRange(3, math.MaxInt32, unix.CLOSE_RANGE_CLOEXEC) // Linux has it since 5.11
+	cmd := exec.Command(program, config)                            //nolint:noctx // it outlives the caller
+	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true}               // an interrupt at the terminal is for the caller alone
 	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Dir = "/" // the caller's directory could not be unmounted otherwise
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start guard: %w", err)
 	}

@@ -10,6 +10,9 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"skein.dev/skein/internal/host/inherit"
+	"skein.dev/skein/internal/host/userns"
 )
 
 // bootID names the machine's boot: after another, no process written down
@@ -26,6 +29,7 @@ func bootID() (string, error) {
 // is not permitted is returned and nothing fails: a guard less hard is better
 // than none.
 func protectOwnProcess(cgroup string) []error {
+	inherit.ResetProcess()
 	var missing []error
 	if err := joinCgroup(cgroup, os.Getpid()); err != nil {
 		missing = append(missing, err)
@@ -48,7 +52,7 @@ func lockMemory() error {
 	if err := unix.Capget(&hdr, &caps[0]); err != nil {
 		return err
 	}
-	if caps[0].Effective&(1<<unix.CAP_IPC_LOCK) == 0 {
+	if caps[0].Effective&(1<<unix.CAP_IPC_LOCK) == 0 || userns.Inside() {
 		return unix.EPERM
 	}
 	return unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT)

@@ -46,9 +46,19 @@ func Follow(ctx context.Context, stateDir string, notify func(state string)) err
 		case <-tick.C:
 		case <-ctx.Done():
 			notify("STOPPING=1")
-			return Stop(context.WithoutCancel(ctx), stateDir, StopDaemon)
+			return stopService(context.WithoutCancel(ctx), stateDir, notify)
 		}
 	}
+}
+
+// stopService leaves the containers running, unless the machine is shutting down. They belong to no
+// unit, so systemd would signal them only after the network and the volumes have gone.
+func stopService(ctx context.Context, stateDir string, notify func(state string)) error {
+	if !isSystemStopping(ctx) {
+		return Stop(ctx, stateDir, StopDaemon)
+	}
+	notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", (haltWithin + flushWithin + stopWithin).Microseconds()))
+	return Halt(ctx, stateDir)
 }
 
 // Stop asks the guard of stateDir for [StopDaemon] or [StopAll], and returns when it has ended. It is no

@@ -4,7 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"net"
+	"os"
+	"path/filepath"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"skein.dev/skein/guard"
 )
@@ -25,7 +29,7 @@ func startFollower(ctx context.Context, t *testing.T) (*net.UnixListener, <-chan
 				return
 			}
 			var wish struct{ Act guard.Act }
-			if json.NewDecoder(conn).Decode(&wish) == nil && wish.Act == guard.StopDaemon {
+			if json.NewDecoder(conn).Decode(&wish) == nil && (wish.Act == guard.StopDaemon || wish.Act == guard.StopAll) {
 				_ = l.Close()
 			}
 			_, _ = conn.Write([]byte("{}\n"))
@@ -57,5 +61,27 @@ func TestAServiceThatIsStoppedStopsItsGuard(t *testing.T) {
 	stop()
 	if err := <-ended; err != nil || l.Close() == nil {
 		t.Errorf("got %v, or the guard goes on", err)
+	}
+}
+
+func TestOnlyAShutdownStopsPods(t *testing.T) {
+	for state, want := range map[string]bool{"running": false, "degraded": false, "stopping": true} {
+		t.Run(state, func(t *testing.T) {
+			bin := t.TempDir()
+			must(t, os.WriteFile(filepath.Join(bin, "systemctl"), []byte("#!/bin/sh\necho "+state+"\nexit 1\n"), 0o700))
+			t.Setenv("PATH", bin)
+			ctx, stop := context.WithCancel(t.Context())
+			l, ended := startFollower(ctx, t)
+			dir := filepath.Dir(l.Addr().String())
+			var stopped atomic.Bool
+			go func() { _ = guard.ServeHalt(t.Context(), dir, func(context.Context) { stopped.Store(true) }) }()
+			for _, err := os.Stat(dir + "/halt.sock"); err != nil; _, err = os.Stat(dir + "/halt.sock") {
+				<-time.After(10 * time.Millisecond)
+			}
+			stop()
+			if err := <-ended; err != nil || stopped.Load() != want {
+				t.Errorf("got %v; pods stopped: %t, want %t", err, stopped.Load(), want)
+			}
+		})
 	}
 }

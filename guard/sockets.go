@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -13,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/api/sockopt"
+	"skein.dev/skein/internal/host/steer"
 )
 
 // Socket is one that outlives the daemon. The guard opens it once and hands it
@@ -20,6 +23,9 @@ import (
 type Socket struct {
 	Network string `json:"network"` // udp or tcp
 	Address string `json:"address"` // need not be on an interface yet
+	// BesideWildcard lets another program listen on the same port of all addresses, before or
+	// after this socket is opened, where the kernel allows that: see package steer.
+	BesideWildcard bool `json:"besideWildcard,omitempty"`
 }
 
 // socketsEnv names the descriptors at which a process finds its sockets, in
@@ -68,12 +74,18 @@ func InheritedSockets() ([]*os.File, error) {
 	return files, nil
 }
 
-// openSockets opens them all, or none.
-func openSockets(ctx context.Context, all []Socket) (sockets, error) {
-	lc := net.ListenConfig{Control: sockopt.ShareAddress}
+// openSockets opens them all, or none. stateDir gets what keeps the steered ones working.
+func openSockets(ctx context.Context, stateDir string, all []Socket) (sockets, error) {
 	var open sockets
+	steered := map[Socket]bool{}
 	for _, s := range all {
-		fd, err := openSocket(ctx, lc, s)
+		var fd int
+		var err error
+		if steered[s] { // it joins the first of its kind
+			fd, err = openSocket(ctx, s, true)
+		} else if fd, steered[s] = openSteered(ctx, stateDir, s); !steered[s] {
+			fd, err = openSocket(ctx, s, false)
+		}
 		if err != nil {
 			open.closeAll()
 			return nil, fmt.Errorf("open socket %s %s: %w", s.Network, s.Address, err)
@@ -83,7 +95,42 @@ func openSockets(ctx context.Context, all []Socket) (sockets, error) {
 	return open, nil
 }
 
-func openSocket(ctx context.Context, lc net.ListenConfig, s Socket) (int, error) {
+// openSteered opens the socket with its traffic steered to it, if that is wanted and possible.
+func openSteered(ctx context.Context, stateDir string, s Socket) (fd int, ok bool) {
+	address, err := netip.ParseAddrPort(s.Address)
+	if err != nil || !s.BesideWildcard || !steer.Available() {
+		return 0, false
+	}
+	if fd, err = openSocket(ctx, s, true); err != nil {
+		return 0, false
+	}
+	if steer.Attach(filepath.Join(stateDir, "bpf"), address, fd) != nil {
+		_ = unix.Close(fd)
+		return 0, false
+	}
+	return fd, true
+}
+
+// CheckSocket returns why a guard could not open the socket now.
+func CheckSocket(ctx context.Context, s Socket) error {
+	fd, err := openSocket(ctx, s, s.BesideWildcard && steer.Available())
+	if err != nil {
+		return err
+	}
+	return unix.Close(fd)
+}
+
+// openSocket opens one socket. If it is to be steered, it leaves the port open to others: a TCP
+// socket takes another port, and a UDP socket, whose answers must come from the right one, shares it.
+func openSocket(ctx context.Context, s Socket, steered bool) (int, error) {
+	lc := net.ListenConfig{Control: sockopt.ShareAddress}
+	if steered {
+		lc.SetMultipathTCP(false) // such sockets cannot be steered to
+		lc.Control = shareWithWildcard
+		if host, _, err := net.SplitHostPort(s.Address); err == nil && s.Network == "tcp" {
+			s.Address = net.JoinHostPort(host, "0")
+		}
+	}
 	var c interface {
 		syscall.Conn
 		Close() error
@@ -112,6 +159,12 @@ func openSocket(ctx context.Context, lc net.ListenConfig, s Socket) (int, error)
 		return 0, err
 	}
 	return fd, failed
+}
+
+func shareWithWildcard(network, address string, c syscall.RawConn) error {
+	var failed error
+	err := c.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) })
+	return errors.Join(err, failed, sockopt.ShareAddress(network, address, c))
 }
 
 // duplicateForChildren duplicates fd to where sockets are, for all processes to come.

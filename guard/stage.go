@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"runtime"
 	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"skein.dev/skein/internal/host/inherit"
 )
 
 // StageArg is the argument with which a guard executes itself to become one
@@ -43,6 +46,10 @@ func Stage() error {
 		return fmt.Errorf("decode order of the guard: %w", err)
 	}
 	unix.CloseOnExec(stageFD)
+	runtime.LockOSThread() // the program gets the priorities and the signal mask of the thread that executes it
+	inherit.ResetProcess()
+	inherit.ResetThread()
+	o.Env = inherit.CompletePath(o.Env)
 	// A place that cannot be had is the guard's to report: it has tried the
 	// same for itself.
 	_ = joinCgroup(o.Cgroup, os.Getpid())
