@@ -81,7 +81,7 @@ func checkMachine(ctx context.Context, cfg daemon.Config) (all []finding) {
 	for _, err := range faults {
 		all = append(all, finding{resultFail, err.Error(), strings.Join(hint.Of(err), "; ")})
 	}
-	for _, line := range daemon.Advise(ctx, cfg) {
+	for _, line := range slices.Concat(daemon.Advise(ctx, cfg), daemon.AdviseDisk(cfg)) {
 		all = append(all, finding{Result: resultWarn, Message: line})
 	}
 	switch {

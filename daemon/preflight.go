@@ -61,8 +61,11 @@ type machineFacts struct {
 	disk    pressure.Sample
 	volumes error // why they cannot be where they are wanted
 	hasPeer bool  // it is one already, which starts again
+	noexec  error // why programs in the data directory cannot run
+	dnsPort error // why the cluster DNS cannot listen
 
 	datapath network.Datapath
+	host     hostLimits
 }
 
 // leastDisk is the room without which not even the peer's own programs and log fit.
@@ -100,10 +103,10 @@ func judgeMachine(c Config, m machineFacts) error {
 			fmt.Errorf("the disk of %s is full: %d MiB are left", c.DataDir, m.disk.Available>>20), "make room; a new peer can have another place: --data-dir",
 		))
 	}
-	if !m.hasPeer { // one that starts again tells its pods that their disk is away
-		errs = append(errs, m.volumes)
+	if !m.hasPeer { // one that starts again runs its pods, also without their disk or their names
+		errs = append(errs, m.volumes, m.dnsPort)
 	}
-	return errors.Join(append(errs, m.kernel)...)
+	return errors.Join(append(errs, m.noexec, m.kernel)...)
 }
 
 // adviseMachine says what will trouble the peer, though it can run.
@@ -119,6 +122,10 @@ func adviseMachine(c Config, m machineFacts) []string {
 	if m.engine != nil {
 		out = append(out, fmt.Sprintf("%v; so this node is not Ready", m.engine))
 	}
+	if m.hasPeer && m.dnsPort != nil {
+		out = append(out, fmt.Sprintf("%v; %s", m.dnsPort, strings.Join(hint.Of(m.dnsPort), "; ")))
+	}
+	out = append(out, m.host.listWarnings()...)
 	if limits := m.datapath.Limits(); limits != "" {
 		out = append(out, limits)
 	}

@@ -37,6 +37,8 @@ func Advise(ctx context.Context, c Config) []string {
 	m := machineFacts{disk: measureDisk(c.DataDir), kubelet: findKubelet(), engine: ProbeEngine(ctx, c)}
 	if !c.APIOnly() {
 		m.datapath, _ = network.ChooseDatapath(c.ProxyMode) // the daemon will say why not
+		_, err := loadRecord(c.DataDir)
+		m.hasPeer, m.dnsPort, m.host = err == nil, checkDNSPort(ctx, c), findHostLimits(ctx)
 	}
 	selection, _ := controllers.Select(c.Controllers) // Complete has checked it
 	return slices.Concat(adviseMachine(c, m), c.adviseKubeletConfig(ctx), selection.Notes())
@@ -65,8 +67,9 @@ func ProbeEngine(ctx context.Context, c Config) error {
 func lookAtMachine(ctx context.Context, c Config) (*heldPorts, machineFacts) {
 	m := machineFacts{root: os.Geteuid() == 0, disk: measureDisk(c.DataDir), volumes: checkVolumesDir(c.VolumesDir)}
 	_, err := loadRecord(c.DataDir)
-	m.hasPeer = err == nil
+	m.hasPeer, m.noexec = err == nil, checkExecutable(c.DataDir)
 	if !c.APIOnly() {
+		m.dnsPort = checkDNSPort(ctx, c)
 		m.kernel = errors.Join(checkKernel(c.ProxyMode), CheckTunnel(c.Overlay))
 	}
 	for _, a := range c.Addresses {
