@@ -1,14 +1,11 @@
 package cli
 
 import (
-	"fmt"
-	"os"
 	"strings"
 	"sync"
 
 	"github.com/spf13/cobra"
 
-	"skein.dev/skein/api/member"
 	"skein.dev/skein/daemon"
 )
 
@@ -24,12 +21,11 @@ func newWitness(c Config) *cobra.Command {
 			"ADDRESS with a token of `skein token create --witness`; later it needs neither.",
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if name == "" {
-				if name, err = os.Hostname(); err != nil {
-					return fmt.Errorf("find this machine's name: %w", err)
-				}
+			// A witness that has joined keeps its name, whatever the machine is called by now.
+			if cfg.Name, err = daemon.ChooseName(name); err != nil && len(args) > 0 {
+				return err
 			}
-			cfg.Address, cfg.Name = strings.Join(args, ""), member.Name(strings.ToLower(name))
+			cfg.Address = strings.Join(args, "")
 			cfg.ReadToken = sync.OnceValues(func() (string, error) { return given.readToken(c.Streams.In) })
 			if err := daemon.RunWitness(cmd.Context(), cfg, c.Streams.ErrOut); err != nil {
 				c.printError(err)

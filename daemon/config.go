@@ -221,16 +221,11 @@ func parseSeed(text string) (netip.AddrPort, error) {
 
 // Complete fills what was left empty from the machine and checks the rest.
 func (c *Config) Complete() error {
-	if c.Name == "" {
-		host, err := os.Hostname()
-		if err != nil {
-			return fmt.Errorf("find the host name: %w", err)
-		}
-		c.Name = host
+	name, err := ChooseName(c.Name)
+	if err != nil {
+		return err
 	}
-	if errs := validation.IsDNS1123Subdomain(c.Name); len(errs) > 0 {
-		return fmt.Errorf("name %q: %s", c.Name, errs[0])
-	}
+	c.Name = string(name)
 	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.DropInDir, &c.ProvidersDir, &c.ManifestsDir, &c.Cloud.ConfigFile, &c.SchedulerConfig, &c.VolumesDir, &c.AccessLog, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig, &c.KubeletConfig, &c.KubeletConfigDir, &c.CredentialConfig, &c.CredentialBinDir} {
 		if *dir == "" {
 			continue // filepath.Abs would make it the working directory

@@ -130,6 +130,9 @@ func (c *Config) Preview(flags *pflag.FlagSet) error {
 	reasons := fixedSettings()
 	for _, name := range FixedFlags() {
 		f := flags.Lookup(name)
+		if name == "name" && string(foldName(c.Name)) == kept.Name {
+			continue // spelled as it was given to `skein up`
+		}
 		if is := was.Lookup(name).Value.String(); f.Changed && f.Value.String() != is {
 			if name == setting.VIP {
 				return hint.Add(fmt.Errorf("vip %s: it is a setting of the whole mesh now", f.Value), "leave it out; `skein setting change vip ADDRESS` changes it")
