@@ -22,9 +22,9 @@ var allowed = map[string][]string{
 	"guard":       {"api", "link", "internal"},
 	"raftstore":   {"api"},
 	"gossip":      {"api"},
-	"apiserver":   {"api"},
+	"apiserver":   {"api", "internal"}, // internal: which connections use the HTTP proxy
 	"sched":       {"api"},
-	"controllers": {"api"},
+	"controllers": {"api", "internal"}, // likewise
 	"engine":      {"api", "internal"},
 	"kubelet":     {"api", "network", "internal"},
 	"proxy":       {"api", "network"},

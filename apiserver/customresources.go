@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"strings"
 
-	noopoteltrace "go.opentelemetry.io/otel/trace/noop"
 	crdserver "k8s.io/apiextensions-apiserver/pkg/apiserver"
 	crdopenapi "k8s.io/apiextensions-apiserver/pkg/generated/openapi"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -17,8 +16,8 @@ import (
 	genericapirequest "k8s.io/apiserver/pkg/endpoints/request"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/apiserver/pkg/util/notfoundhandler"
-	"k8s.io/apiserver/pkg/util/webhook"
 
+	"skein.dev/skein/apiserver/plugins"
 	"skein.dev/skein/apiserver/registry"
 )
 
@@ -34,8 +33,7 @@ func (s *Server) buildExtensions(cfg *genericapiserver.RecommendedConfig, option
 			CRDRESTOptionsGetter: options.Getter(customCodec),
 			MasterCount:          1,
 			ServiceResolver:      s.objects,
-			AuthResolverWrapper: webhook.NewDefaultAuthenticationInfoResolverWrapper(
-				nil, nil, cfg.LoopbackClientConfig, noopoteltrace.NewTracerProvider()),
+			AuthResolverWrapper:  plugins.WebhookClients(cfg.LoopbackClientConfig),
 		},
 	}
 	server, err := crd.Complete().New(genericapiserver.NewEmptyDelegateWithCustomHandler(

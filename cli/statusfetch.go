@@ -19,6 +19,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/noproxy"
 )
 
 const (
@@ -114,8 +115,7 @@ func fetchFirst(ctx context.Context, cfg *rest.Config, others []string) (*status
 	hedge := func() {
 		late = nil
 		for _, at := range others {
-			next := rest.CopyConfig(cfg)
-			next.Host = "https://" + at
+			next := noproxy.ForPeer(cfg, at)
 			next.Dial = (&net.Dialer{Timeout: hedgeAfter}).DialContext
 			go ask(next)
 		}

@@ -23,6 +23,7 @@ import (
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/noproxy"
 )
 
 // LoadConfig returns the settings that the peer in dataDir was made with; it
@@ -215,11 +216,16 @@ func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
 		}
 		p := e.Process()
 		l.Config.Engine = &guard.Command{
-			Path: p.Path, Argv: p.Argv, Env: p.Env,
+			Path: p.Path, Argv: p.Argv, Env: describeOwnNetwork(c.sharedSettings()).ExtendEnv(p.Env),
 			Log: filepath.Join(c.DataDir, "containerd.log"), Cgroup: c.CgroupParent + "/engine",
 		}
 	}
 	return l, nil
+}
+
+// describeOwnNetwork returns what neither the daemon nor containerd may ask an HTTP proxy for.
+func describeOwnNetwork(s settings) noproxy.Cluster {
+	return noproxy.Cluster{Domain: s.ClusterDomain, Ranges: slices.Concat(s.ClusterCIDRs, s.ServiceCIDRs)}
 }
 
 // standBy has the guard keep the cluster DNS answering while the daemon is away.

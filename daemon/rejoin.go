@@ -17,6 +17,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/noproxy"
 	"skein.dev/skein/raftstore"
 )
 
@@ -111,10 +112,10 @@ func (p *peer) askVoters(ctx context.Context) error {
 // configForPeer returns the configuration of a client for another peer's API, as administrator. It needs no API server here.
 func (p *peer) configForPeer(other identity.PeerAddress) *rest.Config {
 	admin := p.certs.currentPair(identity.UseAdmin)
-	return &rest.Config{
+	return noproxy.Bypass(&rest.Config{
 		Host: "https://" + other.Address, Timeout: 10 * time.Second,
 		TLSClientConfig: rest.TLSClientConfig{CAData: p.keyring.Load().CAPEM(identity.Serving), CertData: admin.Chain, KeyData: admin.Key},
-	}
+	})
 }
 
 // acceptFile in the data directory says that the only voter of a cluster may go

@@ -18,6 +18,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/noproxy"
 )
 
 // removeWithin bounds how long the mesh may take to let a peer go: that of one that
@@ -95,9 +96,7 @@ func (l *leaving) findHelpers(ctx context.Context, cfg *rest.Config) error {
 	known := false
 	for _, p := range all.Items {
 		if known = known || p.Name == l.name; p.Name != l.name && p.Spec.Class != v1alpha1.Worker && len(p.Spec.Addresses) > 0 {
-			other := rest.CopyConfig(cfg)
-			other.Host = "https://" + hostPort(p)
-			l.addHelper(other)
+			l.addHelper(noproxy.ForPeer(cfg, hostPort(p)))
 		}
 	}
 	if !known {

@@ -50,6 +50,9 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 	if err := CheckMember(c.DataDir, r.Name); err != nil {
 		return err
 	}
+	if err := describeOwnNetwork(r.Settings).ExtendOwnEnv(); err != nil {
+		return err
+	}
 	if err := r.chooseAddresses(&c); err != nil {
 		return err
 	}

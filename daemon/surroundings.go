@@ -14,6 +14,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/noproxy"
 )
 
 // statusWithin bounds one question for the mesh's status; a peer without quorum
@@ -97,8 +98,7 @@ func (s *Surroundings) askOthers(ctx context.Context, cfg *rest.Config, others [
 	}
 	replies := make(chan reply, len(others))
 	for i, other := range others {
-		there := rest.CopyConfig(cfg)
-		there.Host = "https://" + other.Address
+		there := noproxy.ForPeer(cfg, other.Address)
 		s.helpers = append(s.helpers, there)
 		go func() {
 			m, _ := askMesh(ctx, there) // nil if it does not answer

@@ -29,6 +29,7 @@ import (
 
 	"skein.dev/skein/apiserver/objects"
 	"skein.dev/skein/apiserver/oldversions"
+	"skein.dev/skein/internal/noproxy"
 )
 
 // Priorities of groups in discovery: ours before custom ones.
@@ -73,7 +74,7 @@ func New(c Config) (*Aggregator, error) {
 	config := &aggregator.Config{
 		GenericConfig: c.Generic,
 		ExtraConfig: aggregator.ExtraConfig{
-			ServiceResolver:     c.Objects,
+			ServiceResolver: noproxy.AliasResolver{Resolver: c.Objects}, ProxyTransport: &http.Transport{DialContext: noproxy.DialAlias},
 			ProxyClientCertFile: c.CertFile, ProxyClientKeyFile: c.KeyFile,
 			DisableRemoteAvailableConditionController: true, // ours begins with the first remote server
 		},

@@ -9,11 +9,14 @@ import (
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/transport"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 	aggclient "k8s.io/kube-aggregator/pkg/client/clientset_generated/clientset"
 	agginformers "k8s.io/kube-aggregator/pkg/client/informers/externalversions"
 	availabilitymetrics "k8s.io/kube-aggregator/pkg/controllers/status/metrics"
 	"k8s.io/kube-aggregator/pkg/controllers/status/remote"
+
+	"skein.dev/skein/internal/noproxy"
 )
 
 const (
@@ -74,7 +77,8 @@ func (a *Aggregator) checkAvailability(ctx context.Context) error {
 	services := agginformers.NewSharedInformerFactory(registrations, remoteResync)
 	checker, err := remote.New(services.Apiregistration().V1().APIServices(),
 		informers.Core().V1().Services(), informers.Discovery().V1().EndpointSlices(),
-		registrations.ApiregistrationV1(), nil, a.readClientCert, a.cfg.Objects, availabilitymetrics.New())
+		registrations.ApiregistrationV1(), &transport.DialHolder{Dial: noproxy.DialAlias}, a.readClientCert,
+		noproxy.AliasResolver{Resolver: a.cfg.Objects}, availabilitymetrics.New())
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	noopoteltrace "go.opentelemetry.io/otel/trace/noop"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -30,7 +29,6 @@ import (
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	quota "k8s.io/apiserver/pkg/quota/v1"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
-	"k8s.io/apiserver/pkg/util/webhook"
 	"k8s.io/client-go/discovery/cached/memory"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/informers"
@@ -191,10 +189,7 @@ func (b *builder) initializePlugin(p admission.Interface) (start func() (waitRea
 	}
 	described := newDiscoveryTracker(client)
 	initializer.New(described, dyn, own, b.Authorizer, utilfeature.DefaultFeatureGate, b.Version, stop, kinds).Initialize(p)
-	webhookinitializer.NewPluginInitializer(
-		webhook.NewDefaultAuthenticationInfoResolverWrapper(nil, nil, b.Client, noopoteltrace.NewTracerProvider()),
-		b.Objects,
-	).Initialize(p)
+	webhookinitializer.NewPluginInitializer(WebhookClients(b.Client), b.Objects).Initialize(p)
 	if w, ok := p.(wantsQuota); ok {
 		w.SetQuotaConfiguration(newQuotaConfiguration(b.Objects))
 	}

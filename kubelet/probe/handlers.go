@@ -191,7 +191,7 @@ func TCP(ctx context.Context, c *corev1.Container, ip string, a *corev1.TCPSocke
 // GRPC calls the gRPC health service.
 func GRPC(ctx context.Context, ip string, a *corev1.GRPCAction, timeout time.Duration) error {
 	conn, err := grpc.NewClient("passthrough:///"+net.JoinHostPort(ip, strconv.Itoa(int(a.Port))),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithUserAgent("kube-probe/1.37"))
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithUserAgent("kube-probe/1.37"), grpc.WithNoProxy())
 	if err != nil {
 		return fmt.Errorf("open connection: %w", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -16,6 +17,7 @@ import (
 
 	meshv1 "skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/controllers/nodegroup/plan"
+	"skein.dev/skein/internal/noproxy"
 )
 
 const (
@@ -74,8 +76,8 @@ func checkName(name string) error {
 	return nil
 }
 
-// run runs the program with nothing of the daemon's environment. When ctx ends, so do it and
-// what it has started.
+// run runs the program with nothing of the daemon's environment but the proxy's variables, which it
+// may need to reach its cloud. When ctx ends, so do it and what it has started.
 func (c *command) run(ctx context.Context, env []string, token string, args ...string) (string, error) {
 	what := filepath.Base(c.program) + " " + args[0]
 	for _, arg := range args {
@@ -85,6 +87,7 @@ func (c *command) run(ctx context.Context, env []string, token string, args ...s
 	}
 	cmd := exec.CommandContext(ctx, c.program, args...)
 	cmd.Dir, cmd.Env = filepath.Dir(c.program), append(env, "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root")
+	cmd.Env = append(cmd.Env, noproxy.SelectEnv(os.Environ())...)
 	if token != "" {
 		cmd.Stdin = strings.NewReader(token + "\n")
 	}
