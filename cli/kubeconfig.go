@@ -41,7 +41,8 @@ type userAccess struct {
 	name   string
 	groups []string
 	ttl    lifetime
-	linked bool // the kubeconfig has linked clusters too
+	linked bool     // the kubeconfig has linked clusters too
+	at     endpoint // of its current context; zero: a peer, or the virtual address
 }
 
 func newKubeconfig(c Config) *cobra.Command {
@@ -51,6 +52,7 @@ func newKubeconfig(c Config) *cobra.Command {
 		Short: "Print a kubeconfig for use on other machines, with all peers in it",
 		Long: "kubeconfig prints a kubeconfig that works from anywhere the peers are reached. It has a context for each: " +
 			"when one is away, take another (--context NAME). If the API has a virtual address (skein setting list), the context vip is the current one.\n\n" +
+			"With --endpoint the current context leads to that DNS name or address, such as a load balancer's or a router's. The setting tls-san puts it into the API's certificate.\n\n" +
 			"With --user it is for that user, by a new key that nobody else has. The user may do nothing until roles are bound to " +
 			"the name or to a group, as the examples do; unbind them to end it, for a certificate cannot be taken back.\n\n" +
 			"With --linked it has a context for each linked cluster too, of that cluster's name. There the user is link:THIS-CLUSTER:USER, and may do what its administrator binds to that name.\n\n" +
@@ -76,6 +78,7 @@ func newKubeconfig(c Config) *cobra.Command {
 	cmd.Flags().StringVar(&user.name, "user", "", "name of the user it is for, to which roles are bound")
 	cmd.Flags().StringSliceVar(&user.groups, "group", nil, "groups the user is in")
 	cmd.Flags().BoolVar(&user.linked, "linked", false, "add a context for each linked cluster; their links must have been made with --users")
+	cmd.Flags().Var(&user.at, "endpoint", "DNS name or address at which clients reach the API, with a port if that is not the peers' own")
 	cmd.Flags().Var(&user.ttl, "ttl", "how long the user's certificate is good for")
 	return cmd
 }
@@ -187,6 +190,9 @@ func (c Config) printKubeconfig(ctx context.Context, cfg *rest.Config, user user
 		if vip.Peer != "" {
 			out.Current = setting.VIP
 		}
+	}
+	if user.at.host != "" {
+		c.addEndpoint(ctx, &out, user.at)
 	}
 	full, err := out.Config()
 	if err != nil {

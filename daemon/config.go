@@ -45,6 +45,7 @@ type Config struct {
 	Overlay         string        // when pods of different peers speak through a tunnel: package network
 	FencingTime     time.Duration // how long pods that must not run twice outlive the contact with the mesh; 0: they are not ended
 	VIP             string        // the virtual address of the API with which a new mesh begins
+	TLSSANs         []string      // names and addresses that this peer adds to the setting tls-san
 	Zone, Region    string
 	Engine          Engine   // what runs pods here
 	RuntimeEndpoint string   // an external CRI socket; the embedded containerd if empty
@@ -148,6 +149,7 @@ func (c *Config) addAddressAndPortFlags(fs *pflag.FlagSet) {
 	fs.Var(textSlice[netip.Addr]{&c.Addresses, netip.ParseAddr, "ip"}, "address", "IP addresses by which peers reach this one, the preferred first (default: found)")
 	fs.Var(textSlice[netip.AddrPort]{&c.Seeds, parseSeed, "ip"}, "peer", "addresses (IP or IP:port) to look for peers at that are not where they were; on one local network they find each other without")
 	fs.Var(textSlice[netip.Prefix]{&c.DNSClients, netip.ParsePrefix, "cidr"}, "dns-clients", "networks whose machines may ask port 53 of this one for the cluster's names, and for no others (default: none)")
+	fs.StringSliceVar(&c.TLSSANs, "tls-san", c.TLSSANs, "further DNS names and IP addresses for the API's certificate (subject alternative names); a full peer adds them to the setting tls-san, which all peers follow")
 	fs.IntVar(&c.Port, "port", c.Port, "the one port for API, peers and gossip (TCP and UDP)")
 	fs.IntVar(&c.NodePort, "node-port", c.NodePort, "port of the node API")
 	fs.IntVar(&c.GuardPort, "guard-port", c.GuardPort, "port on which the guard answers that this machine lives")
@@ -282,6 +284,9 @@ func (c *Config) Complete() error {
 	if err := c.checkNodePorts(); err != nil {
 		return err
 	}
+	if err := c.completeSANs(); err != nil {
+		return err
+	}
 	if err := c.checkParts(); err != nil {
 		return err
 	}
@@ -369,14 +374,14 @@ func readKeys(path string) (map[string]any, error) {
 func setFlag(fs *pflag.FlagSet, key string, value any) error {
 	text := fmt.Sprint(value)
 	if values, ok := value.([]any); ok {
-		text = strings.Trim(strings.Join(strings.Fields(fmt.Sprint(values)), ","), "[]")
+		text = strings.Join(strings.Fields(fmt.Sprintln(values...)), ",")
 	}
 	return fs.Set(key, text)
 }
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "cloud-config", "cloud-provider", "controller-options", "dashboard", "history-copies", "image-credential-provider-bin-dir", "image-credential-provider-config", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "manifests-dir", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "runtime-config-dir", "scheduler-config", "service-node-port-range", "vip"}
+	return []string{"access-log", "cloud-config", "cloud-provider", "controller-options", "dashboard", "history-copies", "image-credential-provider-bin-dir", "image-credential-provider-config", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "manifests-dir", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "runtime-config-dir", "scheduler-config", "service-node-port-range", "tls-san", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

@@ -62,7 +62,7 @@ func Create(ctx context.Context, c Config, now time.Time) (err error) {
 func (c Config) issueFirstPeer(keyring *identity.Keyring, now time.Time) (*record, error) {
 	r := &record{
 		Name: member.Name(c.Name), ServerID: newServerID(), First: true,
-		Settings: c.sharedSettings(),
+		Settings: c.sharedSettings(), SANs: c.TLSSANs,
 	}
 	if !c.APIOnly() {
 		var err error
@@ -101,7 +101,7 @@ func newServerID() member.ServerID { return member.ServerID(uuid.NewString()) }
 func (r *record) describeMachine(c Config) identity.Machine {
 	return identity.Machine{
 		Name: r.Name, ServerID: r.ServerID, Addresses: c.Addresses,
-		ServiceIPs: r.Settings.apiAddresses(), Domain: r.Settings.ClusterDomain, VIP: r.VIP,
+		ServiceIPs: r.Settings.apiAddresses(), Domain: r.Settings.ClusterDomain, VIP: r.VIP, Names: r.SANs,
 	}
 }
 

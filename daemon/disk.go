@@ -20,6 +20,7 @@ import (
 	"skein.dev/skein/api/fencing"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/raftstore"
 )
@@ -118,6 +119,9 @@ type record struct {
 	PodCIDRs  []netip.Prefix `json:"podCIDRs"`
 	// VIP is the virtual address of the API as this peer last knew it.
 	VIP netip.Addr `json:"vip,omitzero"`
+	// SANs is the setting tls-san as this peer last knew it, and AddedSANs what its flag has added to that.
+	SANs      setting.SANs `json:"sans,omitempty"`
+	AddedSANs setting.SANs `json:"addedSANs,omitempty"`
 	// Seeds are the other peers as this one last knew them.
 	Seeds []identity.PeerAddress `json:"seeds,omitempty"`
 }

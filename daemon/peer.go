@@ -317,7 +317,7 @@ func (p *peer) listHandlers(join *joinServer, tokens *joinTokens, st *statusServ
 		{Path: clustersetapi.Path, Handler: links},
 		{Path: clustersetapi.Path + "/", Handler: links},
 		{Path: identity.TokensPath, Handler: tokens},
-		{Path: setting.Path, Handler: settingServer{p.store, p.checkVIPIsFree}},
+		{Path: setting.Path, Handler: settingServer{p.store, p.checkVIPIsFree, func() peerClient { return p.peers }}},
 		{Path: readmitPath, Handler: readmitServer{join}},
 		{Path: statusPath, Handler: st},
 		{Path: logsearch.Path, Handler: http.HandlerFunc(p.serveLogs)},

@@ -16,21 +16,26 @@ type settingServer struct {
 	store store.Store
 	// checkVIP refuses a virtual address that is somebody's.
 	checkVIP func(context.Context, netip.Addr) error
+	peers    func() peerClient // it is made after the API
 }
 
-// checkSetting refuses a value that the setting cannot have, or not in this mesh.
-func (s settingServer) checkSetting(ctx context.Context, name, value string) error {
-	if err := setting.Check(name, value); err != nil || name != setting.VIP || value == setting.None {
-		return err
+// checkSetting returns a value as it is stored. It refuses one that the setting cannot have, or not in this mesh.
+func (s settingServer) checkSetting(ctx context.Context, name, value string) (_ string, err error) {
+	if err := setting.Check(name, value); err != nil || value == setting.None {
+		return value, err
 	}
-	vip, err := setting.ParseVIP(value)
-	if err == nil {
+	switch name {
+	case setting.VIP:
+		vip, _ := setting.ParseVIP(value) // it was checked above
 		err = s.checkVIP(ctx, vip)
+	case setting.TLSSAN:
+		sans, _ := setting.ParseSANs(value) // likewise
+		value, err = sans.String(), checkSANsAreFree(ctx, s.peers(), sans)
 	}
 	if err != nil {
-		return fmt.Errorf("setting %s %q: %w", name, value, err)
+		return "", fmt.Errorf("setting %s %q: %w", name, value, err)
 	}
-	return nil
+	return value, nil
 }
 
 // ServeHTTP implements http.Handler, behind authorization.
@@ -38,8 +43,9 @@ func (s settingServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodGet:
 	case http.MethodPut:
-		name, value := r.URL.Query().Get("name"), r.URL.Query().Get("value")
-		if err := s.checkSetting(r.Context(), name, value); err != nil {
+		name := r.URL.Query().Get("name")
+		value, err := s.checkSetting(r.Context(), name, r.URL.Query().Get("value"))
+		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}

@@ -14,12 +14,14 @@ const statusPath = status.Path
 
 // listParts returns all components in start order; they stop in reverse.
 func (p *peer) listParts() []Part {
+	sans := newSANKeeper(p)
 	parts := []Part{
 		{Name: "files", Run: p.keepOpen},                                // before all: closed when all others have ended
 		{Name: "port", Run: p.port.Run},                                 // first: the others speak through it
 		{Name: "witness", Run: p.witnesses.Run},                         // before the store, which needs its vote to hand over when it stops
 		{Name: "store", Run: p.runStore},                                // everything reads it
 		{Name: "gossip", Run: p.pool.Run},                               // membership and health: the store's voters and the data plane follow it
+		{Name: "tls-san", Run: sans.followSetting, Restart: true},       // before the API, whose certificate it completes
 		{Name: "api", Run: p.api.Run},                                   // after the store: its clients are all below
 		{Name: "leases", Run: p.serveLeases},                            // watchdogs of all machines ask for them
 		{Name: "membership", Run: p.membership.Run},                     // after the API: reads Peers through it
@@ -34,6 +36,7 @@ func (p *peer) listParts() []Part {
 		{Name: "programs", Run: p.programs.Run},                         // of skein, from other peers
 		{Name: "informers", Run: p.runInformers, Ready: p.waitForNodes}, // all components read from them
 		{Name: "records", Run: p.recordSelf, Restart: true},             // the first peer's own record and ranges
+		{Name: "tls-san-flag", Run: sans.addFlag, Restart: true},        // after the API: reads Peers through it
 		{Name: "router", Run: p.router.Run, Restart: true},              // packets for linked meshes; it outlives the parts that send them
 		{Name: "relays", Run: p.serveRelays},                            // other full peers' connections to the router
 		{Name: "links", Run: p.linked.Run, Restart: true},               // the connections to linked meshes

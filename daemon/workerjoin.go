@@ -49,6 +49,9 @@ func (s *joinServer) checkWorkerIdentity(ctx context.Context, req identity.JoinR
 	if err := identity.CheckWorkerName(req.Name); err != nil {
 		return &refusal{code: http.StatusConflict, message: err.Error(), hint: "choose another with --name"}
 	}
+	if err := checkWorkerHasNoSAN(s.store.Local(), string(req.Name)); err != nil { // before the token is spent
+		return err
+	}
 	taken := func() error {
 		return &refusal{
 			code: http.StatusConflict, message: fmt.Sprintf("worker %s: the cluster has a machine of that name or id", req.Name),

@@ -442,6 +442,9 @@ func (s *joinServer) signWorker(name member.Name, id member.ServerID, at netip.A
 	if slices.ContainsFunc(s.settings.ServiceCIDRs, func(r netip.Prefix) bool { return r.Contains(at) }) {
 		return nil, &refusal{code: http.StatusForbidden, message: fmt.Sprintf("worker %s comes from %s, which is an address of Services", name, at)}
 	}
+	if err := checkWorkerHasNoSAN(s.store.Local(), string(name), at.String()); err != nil {
+		return nil, err
+	}
 	b, err := s.keyring.Load().SignWorker(identity.Machine{Name: name, ServerID: id, Addresses: []netip.Addr{at}}, request, time.Now())
 	if err != nil {
 		return nil, &refusal{code: http.StatusBadRequest, message: err.Error()}

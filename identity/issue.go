@@ -60,7 +60,7 @@ type Machine struct {
 	VIP netip.Addr
 	// Domain is the cluster's DNS domain; empty means cluster.local.
 	Domain string
-	// Names are further DNS names the API is reached by; may be empty.
+	// Names are further DNS names and IP addresses that the API is reached by; may be empty.
 	Names []string
 }
 
@@ -219,7 +219,7 @@ func apiDNSNames(m Machine) []string {
 		"kubernetes.default.svc." + domain, "localhost", string(m.Name),
 	}
 	for _, n := range m.Names {
-		if !slices.Contains(names, n) {
+		if _, err := netip.ParseAddr(n); err != nil && !slices.Contains(names, n) {
 			names = append(names, n)
 		}
 	}
@@ -228,7 +228,13 @@ func apiDNSNames(m Machine) []string {
 
 func apiAddresses(m Machine) []netip.Addr {
 	all := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
-	for _, ip := range slices.Concat(m.Addresses, m.ServiceIPs, []netip.Addr{m.VIP}) {
+	further := []netip.Addr{m.VIP}
+	for _, n := range m.Names {
+		if ip, err := netip.ParseAddr(n); err == nil {
+			further = append(further, ip)
+		}
+	}
+	for _, ip := range slices.Concat(m.Addresses, m.ServiceIPs, further) {
 		if ip.IsValid() && !slices.Contains(all, ip) {
 			all = append(all, ip)
 		}

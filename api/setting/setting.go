@@ -35,7 +35,7 @@ const (
 	SchedulerConfigKey = "config.yaml"
 )
 
-// None says that the API has no virtual address.
+// None says that the API has no virtual address, or no further names.
 const None = "none"
 
 // BySize has as many peers vote as the mesh can use, at most five.
@@ -70,6 +70,9 @@ func listDefinitions() []definition {
 		// Beyond twenty the store's leader spends a tenth of a core on them: docs/guarantees.md.
 		Setting{Name: FullPeers, Default: "20", Meaning: "from so many full peers on, machines that join become workers: 1 or more"},
 		isPositive,
+	}, {
+		Setting{Name: TLSSAN, Default: None, Meaning: "further DNS names and IP addresses in the API's certificate, with commas between them, or none"},
+		func(value string) error { _, err := ParseSANs(value); return err },
 	}, {
 		Setting{Name: VIP, Default: None, Meaning: "address of the API for which one peer at a time answers in its network, or none"},
 		func(value string) error { _, err := ParseVIP(value); return err },
