@@ -127,7 +127,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 }
 
 func (c *Config) addMachineFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&c.Name, "name", c.Name, "name of this peer and its Node (default: the host name)")
+	fs.StringVar(&c.Name, "name", c.Name, "name of this peer and its Node (default: the host name up to its first dot, in lower case)")
 	fs.StringVar(&c.Zone, "zone", c.Zone, "failure domain of this machine; also its Node's label topology.kubernetes.io/zone (default: the cloud's, if cloud-init knows it)")
 	fs.StringVar(&c.Region, "region", c.Region, "region of this machine, for its Node's label topology.kubernetes.io/region")
 	fs.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory for the log, keys and images")
@@ -223,11 +223,9 @@ func parseSeed(text string) (netip.AddrPort, error) {
 
 // Complete fills what was left empty from the machine and checks the rest.
 func (c *Config) Complete() error {
-	name, err := ChooseName(c.Name)
-	if err != nil {
+	if err := c.completeName(); err != nil {
 		return err
 	}
-	c.Name = string(name)
 	for _, dir := range []*string{&c.DataDir, &c.StateDir, &c.Kubeconfig, &c.CNIConfDir, &c.DropInDir, &c.ProvidersDir, &c.ManifestsDir, &c.Cloud.ConfigFile, &c.SchedulerConfig, &c.VolumesDir, &c.AccessLog, &c.AuthenticationConfig, &c.AuthorizationConfig, &c.TokenWebhookConfig, &c.KubeletConfig, &c.KubeletConfigDir, &c.CredentialConfig, &c.CredentialBinDir} {
 		if *dir == "" {
 			continue // filepath.Abs would make it the working directory

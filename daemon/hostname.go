@@ -24,6 +24,30 @@ func ChooseName(given string) (member.Name, error) {
 	return parseMachineName("host name", host)
 }
 
+// completeName names a peer or worker. Unlike a witness it needs a Peer object, whose name is a single DNS label,
+// so a host name loses its domain.
+func (c *Config) completeName() error {
+	name, err := ChooseName(c.Name)
+	if err != nil {
+		return err
+	}
+	label, _, _ := strings.Cut(string(name), ".")
+	if c.Name == "" {
+		name = member.Name(label)
+	}
+	c.Name = string(name)
+	if len(validation.IsDNS1123Label(c.Name)) == 0 {
+		return nil
+	}
+	if r, err := loadRecord(c.DataDir); err == nil && r.Name == name {
+		return nil // an earlier version has accepted it
+	}
+	return hint.Add(
+		fmt.Errorf("name %q: a peer's name has no dots and at most 63 characters", name),
+		fmt.Sprintf("choose another with --name, for example --name %.63s", label),
+	)
+}
+
 // foldName returns the one spelling of a host name: DNS ignores case and a final dot.
 func foldName(text string) member.Name {
 	return member.Name(strings.TrimSuffix(strings.ToLower(strings.TrimSpace(text)), "."))
@@ -34,7 +58,7 @@ func parseMachineName(origin, text string) (member.Name, error) {
 	name := foldName(text)
 	if len(validation.IsDNS1123Subdomain(string(name))) > 0 {
 		return "", hint.Add(
-			fmt.Errorf("%s %q: a machine's name has at most 253 letters, digits, hyphens and dots, and each part begins and ends with a letter or digit", origin, text),
+			fmt.Errorf("%s %q: a machine's name consists of letters, digits and hyphens, and begins and ends with a letter or digit", origin, text),
 			"choose another with --name, for example --name node1",
 		)
 	}

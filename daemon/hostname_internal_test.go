@@ -31,7 +31,7 @@ func TestAnInvalidNameIsRefusedWithTheFlagThatReplacesIt(t *testing.T) {
 	}
 }
 
-func TestAHostNameWithCapitalsNamesTheMachine(t *testing.T) {
+func TestAHostNameWithCapitalsAndADomainNamesThePeer(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("a UTS namespace needs root")
 	}
@@ -39,11 +39,22 @@ func TestAHostNameWithCapitalsNamesTheMachine(t *testing.T) {
 	if err := unix.Unshare(unix.CLONE_NEWUTS); err != nil {
 		t.Skipf("no UTS namespace: %v", err)
 	}
-	if err := unix.Sethostname([]byte("DESKTOP-4F2K9")); err != nil {
+	if err := unix.Sethostname([]byte("DESKTOP-4F2K9.Home.arpa")); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := ChooseName(""); err != nil || got != "desktop-4f2k9" {
-		t.Errorf("got %q, %v, want desktop-4f2k9", got, err)
+	c := Config{DataDir: t.TempDir()}
+	if err := c.completeName(); err != nil || c.Name != "desktop-4f2k9" {
+		t.Errorf("got %q, %v, want desktop-4f2k9", c.Name, err)
+	}
+}
+
+func TestOnlyAPeerThatExistsMayHaveDotsInItsName(t *testing.T) {
+	c := Config{Name: "pi.example.com", DataDir: t.TempDir()}
+	if err := c.completeName(); !strings.HasSuffix(strings.Join(hint.Of(err), " "), "--name pi") {
+		t.Errorf("a new peer: got %v with the hints %q", err, hint.Of(err))
+	}
+	if err := errors.Join((&record{Name: "pi.example.com"}).write(c.DataDir), c.completeName()); err != nil {
+		t.Errorf("one that exists: %v", err)
 	}
 }
 
