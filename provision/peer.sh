@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes a Debian machine a peer of a mesh. Run it as root:
+# Makes a Linux machine a peer of a cluster. Run it as root:
 #
 #   provision/peer.sh up                     the first peer: makes the cluster
 #   provision/peer.sh token                  on a peer: prints a join token
@@ -14,12 +14,14 @@
 #                   without it skein finds one
 #   SKEIN_IMAGES    directory with image archives (*.tar) to import
 #
-# It can be run again: what is done is not done twice.
+# It can be run again. On a peer it installs the binary and the images, and
+# restarts the peer if the binary has changed; containers keep running.
 set -euo pipefail
 
 readonly program=/usr/local/bin/skein
 readonly data=/var/lib/skein
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+replaced=false
 
 die() {
 	echo "provision: $*" >&2
@@ -30,8 +32,8 @@ need_root() {
 	((EUID == 0)) || die "run it as root"
 }
 
-# Skein needs nothing but a kernel; the packages are for pulls over TLS and
-# for the human who looks at what it programs.
+# Skein needs nothing but a kernel. The packages are for pulls over TLS and for
+# troubleshooting, so a machine that cannot get them goes on without.
 install_packages() {
 	command -v apt-get >/dev/null || return 0
 	local missing=() p
@@ -40,8 +42,10 @@ install_packages() {
 	done
 	((${#missing[@]})) || return 0
 	export DEBIAN_FRONTEND=noninteractive
-	apt-get update -q
-	apt-get install -q -y --no-install-recommends "${missing[@]}"
+	apt-get update -q || true
+	# At a first boot, unattended upgrades often hold dpkg's lock.
+	apt-get install -q -y --no-install-recommends -o DPkg::Lock::Timeout=300 "${missing[@]}" ||
+		echo "provision: going on without ${missing[*]}" >&2
 }
 
 load_modules() {
@@ -68,6 +72,7 @@ install_program() {
 	# By rename: the old program may be running.
 	install -m 0755 "$binary" "$program.new"
 	mv -f "$program.new" "$program"
+	replaced=true
 }
 
 # With the unit the peer starts with the machine.
@@ -88,19 +93,29 @@ import_images() {
 	done
 }
 
-# start VERB ARGS...: makes this machine a peer, or starts the peer it is.
+# On a slow machine skein may stop waiting for a peer that is still starting.
+await_ready() {
+	local name=${HOSTNAME,,} deadline=$((SECONDS + 600))
+	echo "provision: waiting up to ten minutes for $name to become Ready" >&2
+	until "$program" wait --for=condition=Ready --timeout=1m "node/$name" 2>/dev/null; do
+		((SECONDS < deadline)) || die "$name is not Ready; \`skein status\` says why"
+		sleep 10
+	done
+}
+
+# start VERB ARGS...: makes this machine a peer, or starts the peer that it is.
 start() {
-	local flags=(--detach)
 	if [[ -e $data/peer.json ]]; then
-		if "$program" status >/dev/null 2>&1; then
-			echo "provision: this machine is a peer and runs" >&2
-		else
-			"$program" start "${flags[@]}"
+		if $replaced; then
+			"$program" check
+			"$program" stop
 		fi
+		"$program" start --detach
 		return
 	fi
-	[[ -z ${SKEIN_ADDRESS:-} ]] || flags+=(--address "$SKEIN_ADDRESS")
-	"$program" "$@" "${flags[@]}"
+	"$program" "$@" --detach ${SKEIN_ADDRESS:+--address "$SKEIN_ADDRESS"} && return
+	[[ -e $data/peer.json ]] || exit 1
+	await_ready
 }
 
 prepare() {
