@@ -38,6 +38,7 @@ include mk/flannel.mk
 include mk/dashboard.mk
 include mk/release.mk
 include mk/install.mk
+include mk/vagrant.mk
 
 build: deps programs ## build bin/skein with its programs
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/skein ./cmd/skein
@@ -85,7 +86,7 @@ chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED
 
 # On two cores they take some five hours; docs/conformance.md has the last run of each.
 PARTS ?= test-vm clients ecosystem gateway clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
-	conformance-dra chaos browser browser-large test-packages nightly-tests
+	conformance-dra chaos browser browser-large test-packages test-vagrant test-provisioning nightly-tests
 
 nightly: ## what is too long for CI: run it before a release; a part that fails stops no other [PARTS=...]
 	$(MAKE) -k $(PARTS)

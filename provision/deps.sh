@@ -6,6 +6,8 @@
 #   provision/deps.sh lab    what `make up` needs
 #   provision/deps.sh        what `make test` needs
 #   provision/deps.sh vm     what `make test-vm` needs as well
+#   provision/deps.sh vagrant  what `make test-vagrant` needs as well
+#   provision/deps.sh ansible  what `make test-provisioning` needs as well
 #   provision/deps.sh browser  what `make browser` needs as well, beside Node.js
 #   provision/deps.sh syslog   the receiver that `make nightly` forwards logs to
 #   provision/deps.sh release ARCH...  what `make release` needs as well, for other machines than this
@@ -105,6 +107,11 @@ packages=(ca-certificates)
 foreign=()
 if [[ ${1:-} == vm ]]; then
 	packages+=(qemu-system-x86 qemu-system-arm qemu-utils qemu-user-static mmdebstrap openssh-client e2fsprogs nbdkit)
+elif [[ ${1:-} == vagrant ]]; then # libvirt without its system service: the test starts its own
+	packages+=(qemu-system-x86 qemu-utils mmdebstrap openssh-client e2fsprogs dnsmasq-base
+		vagrant vagrant-libvirt libvirt-daemon libvirt-daemon-driver-qemu libvirt-clients)
+elif [[ ${1:-} == ansible ]]; then
+	packages+=(ansible-core)
 elif [[ ${1:-} == browser ]]; then
 	packages+=(chromium fonts-inter)
 elif [[ ${1:-} == syslog ]]; then
