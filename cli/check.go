@@ -1,3 +1,5 @@
+//go:build linux && !clientonly
+
 package cli
 
 import (
@@ -13,6 +15,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/daemon"
+	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
 )
 
@@ -74,7 +77,7 @@ func newCheck(c Config) *cobra.Command {
 func checkMachine(ctx context.Context, cfg daemon.Config) (all []finding) {
 	silenceGRPC()
 	_, idle := guard.Ask(ctx, cfg.StateDir, guard.Look)
-	faults := listFaults(cfg.Logs.Forward.Check(), cfg.CheckFiles(ctx))
+	faults := listFaults(programs.Check(), cfg.Logs.Forward.Check(), cfg.CheckFiles(ctx))
 	if idle != nil { // else its ports are its own, and it has passed this
 		faults = append(faults, listFaults(daemon.Check(ctx, cfg))...)
 	}
