@@ -32,6 +32,8 @@ type Condition struct {
 	LogEnd member.LogEnd `json:"logEnd"`
 	// Leaderless is for how long it has heard nothing from a leader; 0 if it leads.
 	Leaderless time.Duration `json:"leaderless,omitempty"`
+	// Electing is set while it takes part in an election that may still succeed.
+	Electing bool `json:"electing,omitempty"`
 	// Diverged are the peers whose data differ from its own, if it leads.
 	Diverged []member.ServerID `json:"diverged,omitempty"`
 	// Reached are the peers to which a witness is connected.
@@ -101,7 +103,7 @@ func (s *Store) localCondition() Condition {
 		c.DiskError = err.Error()
 	}
 	if s.raft.State() != raft.Leader {
-		c.Leaderless = time.Since(s.raft.LastContact())
+		c.Leaderless, c.Electing = time.Since(s.raft.LastContact()), s.disk.voteWrites.isElecting()
 	}
 	if t := s.term.Load(); t != nil {
 		c.Votes = s.assessVoters(t).Explain()

@@ -103,6 +103,7 @@ type disk struct {
 	bytesSinceSnapshot                 atomic.Int64          // bytes of log behind the last snapshot
 	writeError                         atomic.Pointer[error] // of the last write to the log; nil if it succeeded
 	syncTimes                          syncTimes
+	voteWrites                         voteWrites
 }
 
 // recordWrite notes how a write has ended.
@@ -241,7 +242,7 @@ func (d *disk) StoreLogs(logs []*raft.Log) error {
 
 // Set implements [raft.StableStore].
 func (d *disk) Set(key, val []byte) error {
-	return d.retryUntilWritten("vote", func() error { return d.storage.Stable.Set(key, val) })
+	return d.writeVote(func() error { return d.storage.Stable.Set(key, val) })
 }
 
 // Get implements [raft.StableStore].
@@ -249,11 +250,15 @@ func (d *disk) Get(key []byte) ([]byte, error) { return d.storage.Stable.Get(key
 
 // SetUint64 implements [raft.StableStore].
 func (d *disk) SetUint64(key []byte, val uint64) error {
-	return d.retryUntilWritten("vote", func() error { return d.storage.Stable.SetUint64(key, val) })
+	return d.writeVote(func() error { return d.storage.Stable.SetUint64(key, val) })
 }
 
 // GetUint64 implements [raft.StableStore].
 func (d *disk) GetUint64(key []byte) (uint64, error) { return d.storage.Stable.GetUint64(key) }
+
+func (d *disk) writeVote(write func() error) error {
+	return d.retryUntilWritten("vote", func() error { return d.voteWrites.measure(write) })
+}
 
 // retryUntilWritten repeats a write until it succeeds. Raft panics when it cannot
 // record its term or vote; a peer with a full disk must only fall silent. After

@@ -295,7 +295,7 @@ func (s *Store) handleCall(ctx context.Context, from member.ServerID, kind callK
 	case callCondition:
 		c := s.localCondition()
 		if from.IsWitness() { // it needs no more to choose a leader
-			c = Condition{LogEnd: c.LogEnd, Leaderless: c.Leaderless, Full: c.cannotWrite()}
+			c = Condition{LogEnd: c.LogEnd, Leaderless: c.Leaderless, Electing: c.Electing, Full: c.cannotWrite()}
 		}
 		b, err := json.Marshal(c)
 		if err != nil {

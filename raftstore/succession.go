@@ -24,6 +24,7 @@ func (s *Store) replaceSilentLeader(ctx context.Context) {
 		if s.raft.State() != raft.Leader {
 			wait := s.cfg.Timing.Heartbeat - time.Since(s.raft.LastContact())
 			if wait <= 0 {
+				s.fitElectionTimeout(ctx)
 				if s.raft.State() == raft.Follower { // who stands for election is busy with that
 					s.callSuccessor(ctx)
 				}
@@ -39,6 +40,18 @@ func (s *Store) replaceSilentLeader(ctx context.Context) {
 		case <-changed:
 		case <-again:
 		}
+	}
+}
+
+// fitElectionTimeout has a candidate wait for as long as slow disks need to record their votes.
+func (s *Store) fitElectionTimeout(ctx context.Context) {
+	have := s.raft.ReloadableConfig()
+	want := max(s.cfg.Timing.Election, have.HeartbeatTimeout, s.disk.voteWrites.electionTime())
+	if want == have.ElectionTimeout {
+		return
+	}
+	if err := s.reloadRaftConfig(func(c *raft.ReloadableConfig) { c.ElectionTimeout = want }); err != nil {
+		s.log.WarnContext(ctx, "cannot adapt the election timeout to the disk", "err", err)
 	}
 }
 
@@ -78,9 +91,14 @@ func (s *Store) tellToStand(ctx context.Context, successor member.ServerID) {
 }
 
 // chooseSuccessor returns who is to stand for election, and who tells it; nobody unless a
-// majority of so many voters has missed the leader for the time. All that know the same choose
-// the same.
+// majority of so many voters has missed the leader for the time and no election is under
+// way. All that know the same choose the same.
 func chooseSuccessor(conditions map[member.ServerID]Condition, missedFor time.Duration, voters int) (successor, teller member.ServerID) {
+	for _, c := range conditions {
+		if c.Electing && !c.cannotWrite() {
+			return "", "" // another candidate would end that election
+		}
+	}
 	missing := rankByLog(conditions, missedFor)
 	if len(missing) < 2 || len(missing) <= voters/2 {
 		return "", "" // a single voter elects itself

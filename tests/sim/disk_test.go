@@ -44,6 +44,7 @@ type simDisk struct {
 	crashed       bool
 	pending       []*func() error // writes that are neither there nor lost
 	losesUnsynced bool
+	syncsTwice    bool   // for a term or a vote, as bbolt does
 	full          bool   // takes no entry
 	broken        error  // of every write
 	dirty         uint64 // first log entry that was reported as synced and is not; 0: none
@@ -183,6 +184,16 @@ func (d *simDisk) fill(full bool) {
 	d.full = full
 }
 
+// syncPages takes the time of the first of the two syncs of a commit in bbolt.
+func (d *simDisk) syncPages() {
+	d.mu.Lock()
+	twice := d.syncsTwice
+	d.mu.Unlock()
+	if twice {
+		_ = d.write(func() error { return nil }) // the write that follows fails, too
+	}
+}
+
 func (d *simDisk) setSync(pause time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -200,10 +211,12 @@ func (d *simDisk) DeleteRange(a, b uint64) error {
 }
 
 func (d *simDisk) Set(key, val []byte) error {
+	d.syncPages()
 	return d.write(func() error { return d.store.Set(key, val) })
 }
 
 func (d *simDisk) SetUint64(key []byte, val uint64) error {
+	d.syncPages()
 	return d.write(func() error { return d.store.SetUint64(key, val) })
 }
 
