@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/apiserver/registry"
@@ -136,7 +137,7 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 			return fmt.Errorf("remove what an earlier attempt left: %w", err)
 		}
 	}
-	if err := os.WriteFile(unfinished, nil, 0o600); err != nil {
+	if err := atomicfile.WriteSynced(unfinished, nil, 0o600); err != nil {
 		return fmt.Errorf("begin to restore: %w", err)
 	}
 	defer func() {
@@ -162,7 +163,7 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 	if err := r.createFiles(c); err != nil {
 		return err
 	}
-	if err := os.Remove(unfinished); err != nil {
+	if err := atomicfile.Remove(unfinished); err != nil {
 		return fmt.Errorf("finish the restored peer: %w", err)
 	}
 	return nil

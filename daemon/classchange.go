@@ -136,10 +136,7 @@ func (x *ClassChange) Run(ctx context.Context, now time.Time) error {
 		}
 	}
 	next := x.config.nextPath()
-	if err := os.Rename(x.config.unfinishedPath(), next); err != nil {
-		return fmt.Errorf("make the new peer ready: %w", err)
-	}
-	if err := atomicfile.SyncDir(x.config.DataDir); err != nil {
+	if err := atomicfile.Rename(x.config.unfinishedPath(), next); err != nil {
 		return fmt.Errorf("make the new peer ready: %w", err)
 	}
 	return placeNextPeer(x.config)

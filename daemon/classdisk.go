@@ -72,10 +72,7 @@ func (c Config) placeSteps(next *record) []func() error {
 			return replaceFile(c.Kubeconfig, raw)
 		},
 		func() error { // from here on the directory is the new peer's
-			if err := os.Rename(filepath.Join(from, recordFile), filepath.Join(c.DataDir, recordFile)); err != nil {
-				return err
-			}
-			return atomicfile.SyncDir(c.DataDir)
+			return atomicfile.Rename(filepath.Join(from, recordFile), filepath.Join(c.DataDir, recordFile))
 		},
 		func() error { return os.RemoveAll(from) },
 	}
@@ -109,8 +106,5 @@ func placeDir(from, to string) error {
 	if err := os.RemoveAll(to); err != nil {
 		return err
 	}
-	if err := os.Rename(from, to); err != nil {
-		return err
-	}
-	return atomicfile.SyncDir(filepath.Dir(to))
+	return atomicfile.Rename(from, to)
 }

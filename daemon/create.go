@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
@@ -108,7 +109,7 @@ func (r *record) describeMachine(c Config) identity.Machine {
 // writeKubeconfig writes the kubeconfig of this machine: the administrator's, or a worker's. It
 // leads to the machine itself, so that no change of addresses makes it wrong.
 func writeKubeconfig(c Config, ca []byte, user string, client identity.Pair) error {
-	if err := os.MkdirAll(filepath.Dir(c.Kubeconfig), 0o755); err != nil {
+	if err := atomicfile.MkdirAll(filepath.Dir(c.Kubeconfig), 0o755); err != nil {
 		return fmt.Errorf("make directory of the kubeconfig: %w", err)
 	}
 	return identity.Kubeconfig{

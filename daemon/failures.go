@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+
+	"skein.dev/skein/api/atomicfile"
 )
 
 // failuresFile in the state directory says which parts of the peer fail now.
@@ -40,9 +42,7 @@ func (f *failures) reporterFor(part string) func(error) {
 		if err != nil {
 			return // texts can be encoded
 		}
-		if os.WriteFile(f.path+".new", raw, 0o600) == nil {
-			_ = os.Rename(f.path+".new", f.path) // readers find the old file, and the reason in the log
-		}
+		_ = atomicfile.Write(f.path, raw, 0o600) // readers find the old file, and the reason in the log
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/link"
@@ -75,7 +76,7 @@ func (a *joinAttempt) removeUnlessOpen(err error) error {
 	if err != nil && (a.resumed || !surelyRefused(err)) {
 		return nil
 	}
-	if err := os.Remove(a.path); err != nil {
+	if err := atomicfile.Remove(a.path); err != nil {
 		return fmt.Errorf("remove attempt to join: %w", err)
 	}
 	return nil
@@ -94,7 +95,7 @@ func surelyRefused(err error) bool {
 // makePrivate makes dir, or makes it private: it holds keys and the Secrets of
 // pods, and may be a disk that was mounted there world-readable.
 func makePrivate(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("make directory: %w", err)
 	}
 	if err := os.Chmod(dir, 0o700); err != nil { //nolint:gosec // a directory

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/client-go/rest"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/sleep"
 )
 
@@ -63,7 +64,7 @@ func (r *leaveRecord) write(dataDir string) error {
 }
 
 func removeLeaveRecord(dataDir string) error {
-	if err := os.Remove(filepath.Join(dataDir, leaveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := atomicfile.Remove(filepath.Join(dataDir, leaveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the record of the leave: %w", err)
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/identity"
@@ -136,13 +137,13 @@ func carryOutRecovery(c Config, r *record, keyring *identity.Keyring) error {
 		return fmt.Errorf("read how the mesh is to be recovered: %w", err)
 	}
 	if _, err := raftstore.Recover(raftstore.Config{Dir: filepath.Join(c.DataDir, raftDir), ServerID: r.ServerID, Name: r.Name}, next.Incarnation); err != nil {
-		return &configError{errors.Join(fmt.Errorf("recover the mesh from this peer: nothing was changed: %w", err), os.Remove(path))}
+		return &configError{errors.Join(fmt.Errorf("recover the mesh from this peer: nothing was changed: %w", err), atomicfile.Remove(path))}
 	}
 	if err := c.keyringDir().SetCluster(next); err != nil {
 		return err
 	}
 	keyring.Cluster = next
-	if err := os.Remove(path); err != nil {
+	if err := atomicfile.Remove(path); err != nil {
 		return fmt.Errorf("write down that the mesh was recovered: %w", err)
 	}
 	return nil

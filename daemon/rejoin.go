@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
@@ -129,7 +130,7 @@ func (p *peer) acceptLoss(dir string, lost error) error {
 	remedy := "put back " + dir + " (is its disk mounted?) and say `skein start`; `skein reset` gives the cluster up"
 	if errors.Is(lost, raftstore.ErrDamaged) {
 		if _, err := os.Stat(accept); err == nil {
-			if err := errors.Join(raftstore.Salvage(dir), os.Remove(accept)); err != nil {
+			if err := errors.Join(raftstore.Salvage(dir), atomicfile.Remove(accept)); err != nil {
 				return err
 			}
 			return fmt.Errorf("%w; the peer goes on without what cannot be read", lost)

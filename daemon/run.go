@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
@@ -191,7 +191,7 @@ func (n *node) replaceEngine(ctx context.Context) {
 // writeIncarnation writes the file from which the guard tells other peers the incarnation.
 func (n *node) writeIncarnation(incarnation string) error {
 	path := filepath.Join(n.StateDir, incarnationFile)
-	if err := os.WriteFile(path, []byte(incarnation), 0o600); err != nil {
+	if err := atomicfile.Write(path, []byte(incarnation), 0o600); err != nil {
 		return fmt.Errorf("write incarnation: %w", err)
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/localdisk"
 )
@@ -85,7 +86,7 @@ func (c Config) volumesReserve(capacity int64) int64 {
 // peer's own.
 func (n *node) runVolumes(ctx context.Context) error {
 	if n.VolumesDir == "" {
-		if err := os.MkdirAll(n.volumesPath(), 0o700); err != nil {
+		if err := atomicfile.MkdirAll(n.volumesPath(), 0o700); err != nil {
 			return fmt.Errorf("make directory of volumes: %w", err)
 		}
 	}

@@ -57,7 +57,7 @@ func (e *Engine) FollowDropIns(ctx context.Context, restart func(context.Context
 		case <-due.C:
 		}
 		// Each time: the directory may have been replaced.
-		if err := errors.Join(os.MkdirAll(e.cfg.DropInDir, 0o755), watcher.Add(e.cfg.DropInDir)); err != nil {
+		if err := errors.Join(atomicfile.MkdirAll(e.cfg.DropInDir, 0o755), watcher.Add(e.cfg.DropInDir)); err != nil {
 			return fmt.Errorf("watch drop-ins: %w", err)
 		}
 		problems, err := e.syncHandlers(ctx, restart)
@@ -99,7 +99,7 @@ func (e *Engine) syncHandlers(ctx context.Context, restart func(context.Context)
 	// The mark outlives a daemon that is killed between the two steps.
 	unread := filepath.Join(e.cfg.StateDir, "handlers.unread")
 	if !bytes.Equal(have, want) {
-		if err := os.WriteFile(unread, nil, 0o600); err != nil {
+		if err := atomicfile.Write(unread, nil, 0o600); err != nil {
 			return nil, fmt.Errorf("mark runtime handlers: %w", err)
 		}
 		if err := e.writeHandlers(want); err != nil {
@@ -119,7 +119,7 @@ func (e *Engine) syncHandlers(ctx context.Context, restart func(context.Context)
 // older version does not.
 func (e *Engine) writeHandlers(text []byte) error {
 	if text == nil {
-		return os.Remove(e.handlersPath())
+		return atomicfile.Remove(e.handlersPath())
 	}
 	return errors.Join(atomicfile.WriteSynced(e.handlersPath(), text, 0o600), e.writeConfig())
 }

@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"skein.dev/skein/api/atomicfile"
 )
 
 // Trial is a new program that daemon and containerd run in place of their own, until the daemon
@@ -167,7 +170,7 @@ func (s *Supervisor) keepProgram() error {
 	}
 	s.trial.last = nil
 	close(t.kept)
-	err := os.Rename(t.Program, t.Previous)
+	err := errors.Join(atomicfile.Rename(t.Program, t.Previous), atomicfile.SyncDir(filepath.Dir(own)))
 	for _, u := range []*unit{s.engine, s.daemon} {
 		if u != nil {
 			err = errors.Join(err, u.adoptProgram())

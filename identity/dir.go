@@ -65,7 +65,7 @@ func (d Dir) Create(k *Keyring) error {
 	} else if ok {
 		return fmt.Errorf("create keyring in %s: %w", string(d), fs.ErrExist)
 	}
-	if err := os.MkdirAll(filepath.Dir(string(d)), 0o755); err != nil {
+	if err := atomicfile.MkdirAll(filepath.Dir(string(d)), 0o755); err != nil {
 		return fmt.Errorf("create keyring: %w", err)
 	}
 	tmp, err := os.MkdirTemp(filepath.Dir(string(d)), filepath.Base(string(d))+".new-")
@@ -80,10 +80,7 @@ func (d Dir) Create(k *Keyring) error {
 	if err := os.Remove(string(d)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("create keyring: %w", err)
 	}
-	if err := os.Rename(tmp, string(d)); err != nil {
-		return fmt.Errorf("create keyring: %w", err)
-	}
-	if err := atomicfile.SyncDir(filepath.Dir(string(d))); err != nil {
+	if err := atomicfile.Rename(tmp, string(d)); err != nil {
 		return fmt.Errorf("create keyring: %w", err)
 	}
 	return nil
@@ -320,7 +317,7 @@ func (d Dir) writeJSON(name string, v any) error {
 }
 
 func (d Dir) removeFile(name string) error {
-	if err := os.Remove(filepath.Join(string(d), name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := atomicfile.Remove(filepath.Join(string(d), name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("write keyring: %w", err)
 	}
 	return nil

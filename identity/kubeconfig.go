@@ -3,11 +3,12 @@ package identity
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"skein.dev/skein/api/atomicfile"
 )
 
 // Endpoint is one way to the API: one context of a kubeconfig.
@@ -61,7 +62,7 @@ func (c Kubeconfig) Write(path string) error {
 	if err != nil {
 		return fmt.Errorf("encode kubeconfig: %w", err)
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := atomicfile.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return fmt.Errorf("write kubeconfig: %w", err)
 	}
 	return Dir(filepath.Dir(path)).replaceFile(filepath.Base(path), data)

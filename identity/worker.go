@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -161,7 +160,7 @@ func (d Dir) PutWorker(b WorkerBundle, key []byte) (*WorkerKeys, error) {
 	if b.Cluster.ID == "" {
 		return nil, errors.New("the reply names no cluster")
 	}
-	if err := os.MkdirAll(string(d), 0o700); err != nil {
+	if err := atomicfile.MkdirAll(string(d), 0o700); err != nil {
 		return nil, fmt.Errorf("write keys: %w", err)
 	}
 	for _, a := range workerAuthorities() {
@@ -176,9 +175,6 @@ func (d Dir) PutWorker(b WorkerBundle, key []byte) (*WorkerKeys, error) {
 	}
 	if err := d.writeJSON(clusterFile, b.Cluster); err != nil {
 		return nil, err
-	}
-	if err := atomicfile.SyncDir(filepath.Dir(string(d))); err != nil {
-		return nil, fmt.Errorf("write keys: %w", err)
 	}
 	return w, nil
 }

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/kubelet/cgroup"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/csi"
@@ -249,7 +250,7 @@ func (k *Kubelet) prepareNode(ctx context.Context) error {
 		path string
 		mode os.FileMode
 	}{{k.cfg.RootDir, 0o750}, {k.cfg.podsDir(), 0o750}, {k.cfg.LogDir, 0o755}} {
-		if err := os.MkdirAll(d.path, d.mode); err != nil {
+		if err := atomicfile.MkdirAll(d.path, d.mode); err != nil {
 			return fmt.Errorf("make directory: %w", err)
 		}
 	}

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
-	"os"
 	"path/filepath"
 
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"skein.dev/skein/api/atomicfile"
 )
 
 // Status lists the lab's peers, their ports and how many processes run.
@@ -87,11 +87,11 @@ func (l *Lab) Kubeconfig() (string, error) {
 	}
 	out.CurrentContext = failoverContext
 	path := filepath.Join(l.cfg.Dir, "kubeconfig.yaml")
-	tmp := fmt.Sprintf("%s.%08x", path, rand.Uint32())
-	if err := clientcmd.WriteToFile(*out, tmp); err != nil {
-		return "", fmt.Errorf("write kubeconfig: %w", err)
+	text, err := clientcmd.Write(*out)
+	if err == nil {
+		err = atomicfile.Write(path, text, 0o600)
 	}
-	if err := os.Rename(tmp, path); err != nil {
+	if err != nil {
 		return "", fmt.Errorf("write kubeconfig: %w", err)
 	}
 	return path, nil

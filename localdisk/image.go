@@ -161,7 +161,7 @@ func (d imageDir) createImage(id string, create func(path string) (*os.File, err
 	}
 	err = errors.Join(f.Sync(), f.Close(), atomicfile.SyncDir(temp))
 	if err == nil {
-		err = errors.Join(os.Rename(temp, filepath.Join(string(d), id)), atomicfile.SyncDir(string(d)))
+		err = atomicfile.Rename(temp, filepath.Join(string(d), id))
 	}
 	if err != nil {
 		return fmt.Errorf("make volume: %w", err)
@@ -204,12 +204,12 @@ func (d imageDir) removeImage(id string) error {
 	if err := removeDir(temp); err != nil {
 		return fmt.Errorf("remove volume: %w", err)
 	}
-	if err := os.Rename(filepath.Join(string(d), id), temp); err != nil {
+	if err := atomicfile.Rename(filepath.Join(string(d), id), temp); err != nil {
 		return fmt.Errorf("remove volume: %w", err)
 	}
 	if err := removeDir(temp); err != nil {
 		if isLogical(filepath.Join(temp, imageFile)) { // something still uses it: it can be tried again
-			err = errors.Join(err, os.Rename(temp, filepath.Join(string(d), id)))
+			err = errors.Join(err, atomicfile.Rename(temp, filepath.Join(string(d), id)))
 		}
 		return fmt.Errorf("remove volume: %w", err)
 	}

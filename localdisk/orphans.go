@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+
+	"skein.dev/skein/api/atomicfile"
 )
 
 // orphanGrace is the time for which a volume stays on the disk when no object of the cluster
@@ -140,7 +142,7 @@ func (d *Driver) setRetained(id string, retained bool) error {
 	if retained {
 		return writeMark(filepath.Join(d.cfg.Dir, id), retainFile, "")
 	}
-	if err := os.Remove(filepath.Join(d.cfg.Dir, id, retainFile)); err != nil {
+	if err := atomicfile.Remove(filepath.Join(d.cfg.Dir, id, retainFile)); err != nil {
 		return fmt.Errorf("note policy of volume %s: %w", id, err)
 	}
 	return nil

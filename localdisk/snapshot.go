@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"skein.dev/skein/api/atomicfile"
 )
 
 // A snapshot's id is "NODE/NAME": whoever reads it knows where the volumes are made
@@ -81,7 +83,7 @@ func (d *Driver) copySnapshot(ctx context.Context, name, volume string) error {
 		return err
 	}
 	return internalError(d.copyFrozen(ctx, volume, func() error {
-		if err := os.MkdirAll(string(d.snapshots), 0o700); err != nil {
+		if err := atomicfile.MkdirAll(string(d.snapshots), 0o700); err != nil {
 			return fmt.Errorf("make directory of snapshots: %w", err)
 		}
 		create := func(path string) (*os.File, error) { return d.createCopy(path, volume) }

@@ -101,11 +101,7 @@ func Create(dir string, id member.ServerID) error {
 	}
 	next := filepath.Join(dir, nextDir)
 	for _, name := range []string{tailFile, logFile, idFile} { // the id last: it says that all is there
-		err := os.Rename(filepath.Join(next, name), filepath.Join(dir, name))
-		if err == nil {
-			err = atomicfile.SyncDir(dir)
-		}
-		if err != nil {
+		if err := atomicfile.Rename(filepath.Join(next, name), filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("put new server in place: %w", err)
 		}
 	}
@@ -139,7 +135,7 @@ func moveFilesAside(dir string) error {
 		lost = filepath.Join(dir, fmt.Sprintf("%s-%d", lostDir, n))
 	}
 	for _, e := range old {
-		err = errors.Join(err, os.Rename(filepath.Join(dir, e.Name()), filepath.Join(lost, e.Name())))
+		err = errors.Join(err, atomicfile.Rename(filepath.Join(dir, e.Name()), filepath.Join(lost, e.Name())))
 	}
 	return err
 }
@@ -147,7 +143,7 @@ func moveFilesAside(dir string) error {
 // createServerDir makes all files of a new server, the id last. From then on a missing
 // file means lost data.
 func createServerDir(dir string, id member.ServerID) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("make data directory: %w", err)
 	}
 	if err := makeTail(filepath.Join(dir, tailFile)); err != nil {

@@ -38,3 +38,17 @@ func TestAFileIsReplacedWholeOrNotAtAll(t *testing.T) {
 		t.Errorf("left behind: %v, %v", left, err)
 	}
 }
+
+func TestNamesAreMadeMovedAndRemoved(t *testing.T) {
+	dir := t.TempDir()
+	deep, moved := filepath.Join(dir, "a", "b", "c"), filepath.Join(dir, "moved")
+	if err := errors.Join(atomicfile.MkdirAll(deep, 0o700), atomicfile.MkdirAll(deep, 0o700), atomicfile.Rename(deep, moved), atomicfile.Remove(moved)); err != nil {
+		t.Fatal(err)
+	}
+	if err := atomicfile.Remove(moved); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("removing what is gone: %v", err)
+	}
+	if err := errors.Join(atomicfile.Write(moved, nil, 0o600), atomicfile.MkdirAll(filepath.Join(moved, "d"), 0o700)); err == nil {
+		t.Error("a directory was made below a file")
+	}
+}

@@ -55,7 +55,7 @@ type Dir struct {
 // OpenDir makes the directory if need be and lists its blocks. It removes what writes that were
 // cut off have left.
 func OpenDir(path string, limits Limits) (*Dir, error) {
-	if err := os.MkdirAll(path, 0o700); err != nil {
+	if err := atomicfile.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("make the directory of history: %w", err)
 	}
 	var disk syscall.Statfs_t
@@ -109,7 +109,7 @@ func (d *Dir) Write(source member.Name, minTime, maxTime int64, data []byte) (Bl
 }
 
 func writeFile(path string, data []byte) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+	if err := atomicfile.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
 	return atomicfile.WriteSynced(path, data, 0o600)

@@ -131,7 +131,7 @@ func Install(name, path string) error {
 	if p.matchesFile(path) {
 		return nil
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := atomicfile.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return fmt.Errorf("make programs directory: %w", err)
 	}
 	return atomicfile.WriteSyncedFrom(path, 0o755, p.copyTo)

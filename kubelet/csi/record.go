@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/attachment"
 )
 
@@ -51,20 +52,10 @@ func (r *volumeRecord) writeTo(dir string) error {
 	if err != nil {
 		return fmt.Errorf("encode record of volume: %w", err)
 	}
-	if err := os.MkdirAll(dir, 0o750); err != nil {
+	if err := atomicfile.MkdirAll(dir, 0o750); err != nil {
 		return fmt.Errorf("make directory of volume: %w", err)
 	}
-	temp := filepath.Join(dir, "."+recordFile)
-	f, err := os.OpenFile(temp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return fmt.Errorf("write record of volume: %w", err)
-	}
-	_, err = f.Write(b)
-	// On the disk before its name is: a power cut must not leave an empty record.
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return fmt.Errorf("write record of volume: %w", err)
-	}
-	if err := os.Rename(temp, filepath.Join(dir, recordFile)); err != nil {
+	if err := atomicfile.WriteSynced(filepath.Join(dir, recordFile), b, 0o600); err != nil {
 		return fmt.Errorf("write record of volume: %w", err)
 	}
 	return nil

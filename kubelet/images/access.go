@@ -16,6 +16,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubelet/config/v1beta1"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/kubelet/credentials"
 )
 
@@ -107,20 +108,15 @@ func (a *imageAccess) saveLocked() error {
 	if err != nil {
 		return fmt.Errorf("encode image pull records: %w", err)
 	}
-	if err := os.MkdirAll(filepath.Dir(a.path), 0o750); err != nil {
+	if err := atomicfile.MkdirAll(filepath.Dir(a.path), 0o750); err != nil {
 		return fmt.Errorf("make directory: %w", err)
 	}
-	f, err := os.OpenFile(a.path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return fmt.Errorf("write image pull records: %w", err)
-	}
-	_, err = f.Write(b)
 	// Without the sync a power failure could leave an empty file, and all private
 	// images would be free for every pod.
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+	if err := atomicfile.WriteSynced(a.path, b, 0o600); err != nil {
 		return fmt.Errorf("write image pull records: %w", err)
 	}
-	return os.Rename(f.Name(), a.path)
+	return nil
 }
 
 // beginPull records that a pull has begun. Each call needs one of endPull.

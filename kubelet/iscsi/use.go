@@ -90,7 +90,7 @@ func writeUse(path string, u *use) error {
 	if err != nil {
 		return fmt.Errorf("encode record of disk: %w", err)
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
+	if err := atomicfile.MkdirAll(filepath.Dir(path), 0o750); err != nil {
 		return fmt.Errorf("make directory of disks: %w", err)
 	}
 	if err := atomicfile.WriteSynced(path, b, 0o600); err != nil {

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"skein.dev/skein/api/atomicfile"
 )
 
 // Owner is the interface of a container, to which an address is allocated.
@@ -262,13 +264,10 @@ func (s *Store) Release(match func(Owner) bool) error {
 	})
 }
 
-// writeFile replaces a file of the store atomically.
+// writeFile replaces a file of the store atomically. It is not synced: after a power cut all
+// allocations are dropped.
 func (s *Store) writeFile(name, content string) error {
-	tmp := filepath.Join(s.dir, "tmp")
-	if err := os.WriteFile(tmp, []byte(content), 0o600); err != nil {
-		return fmt.Errorf("write allocation: %w", err)
-	}
-	if err := os.Rename(tmp, filepath.Join(s.dir, name)); err != nil {
+	if err := atomicfile.Write(filepath.Join(s.dir, name), []byte(content), 0o600); err != nil {
 		return fmt.Errorf("write allocation: %w", err)
 	}
 	return nil
