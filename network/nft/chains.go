@@ -1,6 +1,7 @@
 package nft
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -159,8 +160,9 @@ func (f family) balancingChain(d chainSpec) chain {
 		number := []expr.Any{&expr.Numgen{Register: f.nextRegister(), Modulus: uint32(d.backends), Type: unix.NFT_NG_RANDOM, Offset: first}, find}
 		if d.affinity > 0 {
 			known := &expr.Lookup{SourceRegister: reg0, DestRegister: f.backendRegister(), IsDestRegSet: true, SetName: clientsMap, SetID: clientsID}
-			add(append(f.loadFront(d.node), f.loadClientAddress(), known, f.rememberClient(d), f.translateToBackend())...)
-			add(append(append(f.loadFront(d.node), number...), f.loadClientAddress(), f.rememberClient(d), f.translateToBackend())...)
+			// A client that is known keeps its backend: the update only restarts the timeout of its entry.
+			add(slices.Concat(f.loadFront(d.node), number[:1], f.findBackendIndirectly(), f.loadFront(d.node), []expr.Any{f.loadClientAddress(), f.rememberClient(d)})...)
+			add(append(f.loadFront(d.node), f.loadClientAddress(), known, f.translateToBackend())...)
 			// If the map of clients is full, the rules below choose each time.
 		}
 		add(append(append(f.loadFront(d.node), number...), f.translateToBackend())...)
@@ -171,6 +173,30 @@ func (f family) balancingChain(d chainSpec) chain {
 		add(append(f.loadFront(d.node), zero, find, f.translateToBackend())...)
 		add(&expr.Verdict{Kind: expr.VerdictDrop})
 	}}
+}
+
+// findBackendIndirectly looks up the backend of the front and number in the registers, and overwrites
+// them. It puts the result one register behind the front's first and copies it from there to
+// backendRegister, with that first register in front of it.
+//
+// The detour is for the library behind the nft program and firewalld, which reads the rules of all
+// tables: version 1.0.6 aborts at a rule that stores the result of one map in another. It does not
+// follow a value through such a copy, and lists what the registers had before: the packet's
+// destination, which is loaded only for that.
+func (f family) findBackendIndirectly() []expr.Any {
+	const perCopy = 4 // registers
+	exprs := []expr.Any{
+		&expr.Lookup{SourceRegister: reg0, DestRegister: reg0 + 1, IsDestRegSet: true, SetName: backendsMap, SetID: backendsID},
+		&expr.Payload{DestRegister: f.backendRegister(), Base: expr.PayloadBaseNetworkHeader, Offset: f.sourceOffset() + f.size, Len: f.size},
+		&expr.Payload{DestRegister: f.backendRegister() + f.countAddressRegisters(), Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
+	}
+	for done, all := uint32(0), f.countAddressRegisters()+2; done < all; done += perCopy {
+		size := 4 * min(perCopy, all-done)
+		exprs = append(exprs, &expr.Bitwise{
+			SourceRegister: reg0 + done, DestRegister: f.backendRegister() - 1 + done, Len: size, Mask: bytes.Repeat([]byte{0xff}, int(size)), Xor: make([]byte, size),
+		})
+	}
+	return exprs
 }
 
 // loadClientAddress loads the packet's source address into the registers after the
