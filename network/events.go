@@ -16,7 +16,7 @@ import (
 	"skein.dev/skein/network/ns"
 )
 
-// events wakes Run when links, addresses or routes change that concern the pod
+// events wakes Run when links, addresses, routes or forwarding change for the pod
 // network. Pods that start or end do not wake it, unless another network waits for
 // the last of ours to end.
 type events struct {
@@ -51,7 +51,7 @@ func (n *Network) subscribeNetlink(ctx context.Context) (*events, error) {
 		return nil, err
 	}
 	cfg := &netlink.Config{Groups: unix.RTMGRP_LINK | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR |
-		unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV6_ROUTE}
+		unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV6_ROUTE | 1<<(unix.RTNLGRP_IPV4_NETCONF-1) | 1<<(unix.RTNLGRP_IPV6_NETCONF-1)}
 	if h.IsOpen() {
 		defer h.Close()
 		cfg.NetNS = int(h)
@@ -112,8 +112,36 @@ func concernsNetwork(msgs []netlink.Message) bool {
 			if m.Data[protocol] == RouteProtocol || gone {
 				return true
 			}
+		case unix.RTM_NEWNETCONF:
+			if stopsForwarding(m) {
+				return true
+			}
 		default:
 		}
 	}
 	return false
+}
+
+// stopsForwarding reports whether a message says that forwarding is off for the whole machine, as
+// after `sysctl --system` on an image that is hardened.
+func stopsForwarding(m netlink.Message) bool {
+	const (
+		header              = 4    // struct netconfmsg, padded
+		ifindex, forwarding = 1, 2 // NETCONFA_IFINDEX and NETCONFA_FORWARDING
+		allLinks            = -1   // NETCONFA_IFINDEX_ALL
+	)
+	attributes, err := netlink.NewAttributeDecoder(m.Data[min(header, len(m.Data)):])
+	if err != nil {
+		return false
+	}
+	var all, off bool
+	for attributes.Next() {
+		switch attributes.Type() {
+		case ifindex:
+			all = attributes.Int32() == allLinks
+		case forwarding:
+			off = attributes.Int32() == 0
+		}
+	}
+	return all && off
 }

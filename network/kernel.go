@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -157,6 +158,32 @@ func (k *kernel) setConntrackTimeouts() error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// leastConnections is how many connections upstream's proxy lets the kernel track at least. By itself
+// a machine with 1 GB of memory tracks some 8,000, and drops further ones.
+const leastConnections = 131072
+
+// raiseConntrackLimit raises the limit, and the size of the hash table with it. In a container both
+// belong to the host and are read-only.
+func (k *kernel) raiseConntrackLimit() error {
+	return ns.Do(k.cfg.NetNS, func() error {
+		const dir = "/proc/sys/net/netfilter/"
+		return errors.Join(raiseNumber(dir+"nf_conntrack_max", leastConnections), raiseNumber(dir+"nf_conntrack_buckets", leastConnections/4))
+	})
+}
+
+// raiseNumber writes least into a sysctl file that has a smaller number. It leaves 0, which means no
+// limit, and a file that is missing or read-only.
+func raiseNumber(path string, least int) error {
+	text, err := os.ReadFile(path)
+	if have, _ := strconv.Atoi(string(bytes.TrimSpace(text))); err == nil && have > 0 && have < least {
+		err = os.WriteFile(path, []byte(strconv.Itoa(least)), 0o644)
+	}
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.EROFS) {
+		return nil
+	}
+	return err
 }
 
 // writeSysctl writes a value unless it is there already.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"os"
 	"testing"
 	"time"
 
@@ -40,5 +41,24 @@ func TestAMachineKeepsTheDefaultRouteThatItsRouterAdvertises(t *testing.T) {
 	}
 	if err := errors.Join(n.Reconcile(t.Context()), hasRoute()); err != nil {
 		t.Errorf("once it forwards: %v", err)
+	}
+}
+
+func TestForwardingThatIsSwitchedOffComesBack(t *testing.T) {
+	_, all, feed := newLAN(t, families{v4: true, v6: true}, 1)
+	p := all[0]
+	p.start(t, network.Config{Peers: feed})
+	for range 3 { // the events of the start wake the network, too
+		for _, path := range []string{"/proc/sys/net/ipv4/ip_forward", "/proc/sys/net/ipv6/conf/all/forwarding"} {
+			p.Do(t, func() error { return os.WriteFile(path, []byte("0"), 0o600) })
+			eventually(t, path+" is 1 again", func() error {
+				return ns.Do(p.Path, func() error {
+					if got, err := os.ReadFile(path); err != nil || string(got) != "1\n" {
+						return errors.Join(err, errors.New("it is "+string(got)))
+					}
+					return nil
+				})
+			})
+		}
 	}
 }

@@ -255,6 +255,7 @@ func (n *Network) Reconcile(ctx context.Context) error {
 		k.syncSenderFilter(p, mayDelete),
 		k.restorePodRoutes(),
 		k.setConntrackTimeouts(),
+		k.raiseConntrackLimit(),
 	}
 	vxlan, vxlanErr := k.syncOverlay(p, mayDelete)
 	wireGuard, wireGuardErr := n.wireGuard.syncDevice(k, p, mayDelete)
