@@ -43,7 +43,7 @@ func checkCgroups() error {
 	if lacks := tree.Lacks("cpu", "memory", "pids"); len(lacks) > 0 {
 		return hint.Add(
 			fmt.Errorf("no mounted cgroup hierarchy offers %s, which limit pods", strings.Join(lacks, ", ")),
-			"boot with the controllers on (`cgroup_enable=memory`), or mount them",
+			"mount them, or boot with `cgroup_enable=memory`; on a Raspberry Pi, append that to the line in /boot/firmware/cmdline.txt",
 		)
 	}
 	return nil

@@ -1,13 +1,18 @@
 package network
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net/netip"
+	"time"
 
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 
 	"skein.dev/skein/network/ipvs"
+	"skein.dev/skein/network/lb"
+	"skein.dev/skein/network/nft"
 	"skein.dev/skein/network/ns"
 )
 
@@ -23,7 +28,13 @@ func (e *ErrKernel) Error() string { return fmt.Sprintf("the kernel has no %s: %
 func (e *ErrKernel) Unwrap() error { return e.Err }
 
 // Hint returns what a user can do about it.
-func (e *ErrKernel) Hint() string { return fmt.Sprintf("load it with `modprobe %s`", e.Module) }
+func (e *ErrKernel) Hint() string {
+	load := fmt.Sprintf("load it with `modprobe %s`", e.Module)
+	if e.Module == "vxlan" {
+		return load + "; Ubuntu 22.04 on a Raspberry Pi has it in the package linux-modules-extra-raspi"
+	}
+	return load
+}
 
 // feature is something that the kernel may lack; try uses it.
 type feature struct {
@@ -57,6 +68,11 @@ func Check(m ProxyMode) error {
 				return netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "try2"}, VxlanId: 1, Port: VXLANPort})
 			}},
 		}
+		if m != ProxyUserspace && tryNATTable() == nil {
+			tries = append(tries, feature{
+				"nftables expressions that Services need", "-a nft_fib_ipv4 nft_numgen nft_nat nft_masq nft_ct nft_reject_ipv4", tryServiceRules,
+			})
+		}
 		var missing []error
 		for _, t := range append(tries, listProxyFeatures(m)...) {
 			if err := t.try(); err != nil {
@@ -65,6 +81,20 @@ func Check(m ProxyMode) error {
 		}
 		return errors.Join(missing...)
 	})
+}
+
+// tryServiceRules writes the proxy's real rules for a Service of an IPv4 cluster.
+func tryServiceRules() error {
+	table, err := nft.New(nft.Config{Pods: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}})
+	if err != nil {
+		return err
+	}
+	ctx := context.Background() // nothing here waits
+	err = table.Apply(ctx, lb.Change{Set: []lb.Service{{
+		Front:    lb.Front{Addr: netip.MustParseAddr("10.96.0.1"), Protocol: lb.TCP, Port: 443},
+		Backends: []netip.AddrPort{netip.MustParseAddrPort("10.244.0.2:443")}, Affinity: time.Hour,
+	}}})
+	return errors.Join(err, table.Clean(ctx)) // that closes its socket
 }
 
 // tryTable makes an empty table of nftables.

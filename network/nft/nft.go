@@ -289,11 +289,17 @@ func (t *Table) prepareTablesLocked() error {
 	if err := t.reconnectLocked(); err != nil {
 		return err
 	}
+	idleIPv6 := false
+	err := t.writeBases(t.conn, idleIPv6)
+	if errors.Is(err, unix.ENOENT) && t.cfg.isIPv4Only() { // a module is missing; some kernels of WSL2 lack nft_fib_ipv6
+		if idleIPv6, err = true, t.reconnectLocked(); err == nil {
+			err = t.writeBases(t.conn, idleIPv6)
+		}
+	}
 	c, before := t.conn, t.written
-	err := t.writeBases(c)
 	if errors.Is(err, unix.EEXIST) { // the maps of another version have other types
 		if err = deleteTables(c); err == nil {
-			err = t.writeBases(c)
+			err = t.writeBases(c, idleIPv6)
 		}
 	}
 	if err != nil {
@@ -336,11 +342,18 @@ func (t *Table) prepareTablesLocked() error {
 	return nil
 }
 
-// writeBases writes what does not depend on services.
-func (t *Table) writeBases(c *nftables.Conn) error {
+func (c Config) isIPv4Only() bool {
+	return len(c.Pods) > 0 && !slices.ContainsFunc(c.Pods, func(p netip.Prefix) bool { return p.Addr().Is6() })
+}
+
+// writeBases writes what does not depend on services. With idleIPv6 that family gets its sets and no rules.
+func (t *Table) writeBases(c *nftables.Conn, idleIPv6 bool) error {
 	for _, f := range bothFamilies() {
-		if err := f.writeBase(c, t.cfg); err != nil {
+		if err := f.writeSets(c, t.cfg); err != nil {
 			return err
+		}
+		if f.isIPv4() || !idleIPv6 {
+			f.writeBaseChains(c, t.cfg)
 		}
 	}
 	if err := c.Flush(); err != nil {

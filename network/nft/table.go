@@ -199,10 +199,9 @@ func backendKey(fr lb.Front, i uint32) []byte {
 	return append(fullFrontKey(fr), binaryutil.NativeEndian.PutUint32(i)...)
 }
 
-// writeBase writes the sets, maps and chains that do not depend on services. If
-// they exist, only the rules and the mesh's ports are replaced.
-func (f family) writeBase(c *nftables.Conn, cfg Config) error {
-	t := c.AddTable(f.table)
+// writeSets writes the table with its sets and maps. If they exist, only the mesh's ports are replaced.
+func (f family) writeSets(c *nftables.Conn, cfg Config) error {
+	c.AddTable(f.table)
 	if err := c.AddSet(f.serviceMap(), nil); err != nil {
 		return fmt.Errorf("add map %s: %w", servicesMap, err)
 	}
@@ -218,9 +217,12 @@ func (f family) writeBase(c *nftables.Conn, cfg Config) error {
 	if err := c.AddSet(f.hairpinAddresses(), nil); err != nil {
 		return fmt.Errorf("add set %s: %w", hairpinSet, err)
 	}
-	if err := f.writeMeshPorts(c, cfg.Ports); err != nil {
-		return err
-	}
+	return f.writeMeshPorts(c, cfg.Ports)
+}
+
+// writeBaseChains writes the chains that do not depend on services, or replaces their rules.
+func (f family) writeBaseChains(c *nftables.Conn, cfg Config) {
+	t := f.table
 	mark := c.AddChain(&nftables.Chain{Name: markChain, Table: t})
 	refuse := c.AddChain(&nftables.Chain{Name: refuseChain, Table: t})
 	accept := nftables.ChainPolicyAccept
@@ -259,7 +261,6 @@ func (f family) writeBase(c *nftables.Conn, cfg Config) error {
 		f.writeHandOver(c, post)
 	}
 	f.writeRefuseRules(c, refuse)
-	return nil
 }
 
 // dispatchService jumps to the chain of the service at the packet's destination.
