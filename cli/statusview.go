@@ -76,7 +76,19 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 			return err
 		}
 	}
+	printFirewalls(w, m.Machines())
 	return printConcerns(w, m, now)
+}
+
+// printFirewalls prints the advice on this machine's firewall, and on those that Skein cannot configure.
+func printFirewalls(w io.Writer, all []status.Peer) {
+	for _, p := range all {
+		for _, c := range p.Conditions {
+			if c.Type == status.HostFirewall && c.Status == "True" && (p.Here || c.Reason == status.FirewallNotConfigured) {
+				_, _ = fmt.Fprintf(w, "%s: %s\n", p.Name, c.Message)
+			}
+		}
+	}
 }
 
 // printConcerns prints what stands below the machines: keys, links, troubles and backups.

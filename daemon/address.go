@@ -7,9 +7,11 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/identity"
 	"skein.dev/skein/link"
@@ -39,11 +41,13 @@ func (n *node) followAddresses(ctx context.Context) error {
 		if err != nil {
 			return 0, nil //nolint:nilerr // it is looked at again
 		}
-		now, err := n.findAddresses()
+		seeds := n.listSeedAddresses()
+		now, err := findAddresses(seeds...)
 		if err != nil {
 			return 0, nil //nolint:nilerr // likewise
 		}
-		again, gone := away.confirmMove(hasMoved(n.Addresses, now, machine), time.Now())
+		used := selectUsed(n.Addresses, n.ClusterCIDRs, seeds)
+		again, gone := away.confirmMove(!slices.Equal(n.Addresses, now) && hasMoved(used, now, machine), time.Now())
 		if gone {
 			return 0, fmt.Errorf("%w: %v instead of %v", errAddresses, now, n.Addresses)
 		}
@@ -146,6 +150,18 @@ func hasMoved(was, now, machine []netip.Addr) bool {
 	return lost && len(now) > 0 && !slices.Equal(was, now)
 }
 
+// selectUsed returns those of a peer's addresses that the cluster depends on: the first, by which it
+// is dialed, and those of a family that the pods have or that other peers are dialed by. The IPv6
+// address of a machine in an IPv4 cluster may change, as it does with a home's prefix.
+func selectUsed(own []netip.Addr, pods []netip.Prefix, others []netip.Addr) (used []netip.Addr) {
+	for i, a := range own {
+		if i == 0 || findOfFamily(others, a).IsValid() || slices.ContainsFunc(pods, func(p netip.Prefix) bool { return p.Addr().Is4() == a.Is4() }) {
+			used = append(used, a)
+		}
+	}
+	return used
+}
+
 // broadcastAddresses returns the broadcast addresses of the subnets that this peer is in, and for
 // IPv6 the link's all-nodes multicast address: peers that have moved are found there.
 func (p *peer) broadcastAddresses() []net.Addr {
@@ -203,8 +219,13 @@ func findAddresses(toward ...netip.Addr) ([]netip.Addr, error) {
 		return nil, err
 	}
 	var sources []netip.Addr
-	for _, to := range slices.Concat(toward, unusedAddresses()) {
+	for _, to := range toward { // the peers must know the machine by the address that it really sends from
 		if a, ok := sourceTo(to); ok {
+			sources = append(sources, a)
+		}
+	}
+	for _, to := range unusedAddresses() {
+		if a, ok := findSource(&net.Dialer{Control: preferStableAddress}, to); ok {
 			sources = append(sources, a)
 		}
 	}
@@ -214,12 +235,12 @@ func findAddresses(toward ...netip.Addr) ([]netip.Addr, error) {
 	return nil, errors.New("this machine has no address but loopback: name one with --address")
 }
 
-// findAddresses returns the source addresses by which this machine reaches the other peers.
-func (n *node) findAddresses() ([]netip.Addr, error) {
+// listSeedAddresses returns the addresses at which the other peers were last dialed.
+func (n *node) listSeedAddresses() []netip.Addr {
 	n.recordMu.Lock()
 	seeds := n.record.Seeds
 	n.recordMu.Unlock()
-	return findAddresses(seedAddresses(seeds)...)
+	return seedAddresses(seeds)
 }
 
 // seedAddresses returns the last known addresses of the other peers.
@@ -233,8 +254,18 @@ func seedAddresses(seeds []identity.PeerAddress) []netip.Addr {
 
 // sourceTo is the address from which this machine speaks to another. Nothing
 // is sent to find it out.
-func sourceTo(to netip.Addr) (netip.Addr, bool) {
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, link.DefaultPort)))
+func sourceTo(to netip.Addr) (netip.Addr, bool) { return findSource(&net.Dialer{}, to) }
+
+// preferStableAddress makes a socket avoid temporary IPv6 addresses (RFC 8981), which expire within days.
+func preferStableAddress(_, _ string, c syscall.RawConn) error {
+	const preferPublic = 2 // IPV6_PREFER_SRC_PUBLIC
+	return c.Control(func(fd uintptr) {
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_ADDR_PREFERENCES, preferPublic) // an IPv4 socket refuses it
+	})
+}
+
+func findSource(d *net.Dialer, to netip.Addr) (netip.Addr, bool) {
+	conn, err := d.Dial("udp", netip.AddrPortFrom(to, link.DefaultPort).String()) //nolint:noctx // it sends nothing and does not wait
 	if err != nil {
 		return netip.Addr{}, false // there is no way
 	}

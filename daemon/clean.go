@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"skein.dev/skein/internal/host/firewall"
 	"skein.dev/skein/kubelet/volume"
 	"skein.dev/skein/localdisk"
 	"skein.dev/skein/network"
@@ -174,6 +175,7 @@ func Clean(ctx context.Context, c Config) error {
 	if !datapath.NoNftables {
 		err = errors.Join(err, nft.NewFilter("").Clean(ctx), nft.WriteRelays("", nil))
 	}
+	err = errors.Join(err, firewall.New(firewall.Config{Pods: r.Settings.ClusterCIDRs}).Clean(ctx))
 	return errors.Join(err, n.Clean(ctx), cleanOtherProxyModes(ctx, datapath), network.RemoveCNIConfig(e.CNIConfDir()))
 }
 

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -31,6 +32,9 @@ func (p *peer) makeIngress(ctx context.Context) error {
 	c := ingress.Config{
 		Kit: kit, Definitions: p.api.Definitions(), View: p.suspicions, IsInside: p.isInside, Domain: p.ClusterDomain,
 		Metrics: p.ingressMetrics, RunDataPlane: p.prepareDataPlanes(ctx),
+	}
+	c.Listen = func(ctx context.Context, port int) (net.Listener, error) {
+		return p.firewall.listenForIngress(ctx, port)
 	}
 	for _, a := range p.Addresses {
 		if !findOfFamily(c.Addresses, a).IsValid() {

@@ -21,6 +21,7 @@ import (
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/link"
+	"skein.dev/skein/network"
 	"skein.dev/skein/raftstore/fsm"
 )
 
@@ -160,9 +161,21 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 	called := held.answerCalls()
 	req.Callback = &called
 	var check identity.JoinCheck
+	undo := func() error { return nil }
+	if !m.hasPeer { // else the firewall has the peer's rules already
+		undo = j.admitCallback(ctx, j.at.Addr())
+	}
 	asked := time.Now()
-	if err := j.postJoin(ctx, req, &check); err != nil {
-		return explainJoinError(err)
+	err := j.postJoin(ctx, req, &check)
+	answered := time.Now()
+	if err != nil {
+		err = j.explainClosedPorts(ctx, explainJoinError(err), j.at.Addr())
+	}
+	if left := undo(); left != nil {
+		j.sayLine(fmt.Sprintf("the firewall stays open for %s: %v", j.at.Addr(), left))
+	}
+	if err != nil {
+		return err
 	}
 	if n := check.EnoughFullPeers; n > 0 {
 		j.sayLine(fmt.Sprintf("the mesh has %d full peers, and each slows down all writes: this machine joins as a worker. "+
@@ -174,8 +187,8 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 		return err
 	}
 	if err := errors.Join(
-		judgeClock(asked, time.Now(), check.Time), j.judgeSettings(check.Settings),
-		judgePeers(j.findUnreached(ctx, check.Peers), own),
+		judgeClock(asked, answered, check.Time), j.judgeSettings(check.Settings), j.checkNetwork(check),
+		explainRemoteFirewall(ctx, judgePeers(j.findUnreached(ctx, check.Peers), own), j.at),
 	); err != nil {
 		return err
 	}
@@ -183,6 +196,14 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 		j.sayLine(line)
 	}
 	return nil
+}
+
+// checkNetwork trusts an address that the user has given. WireGuard sends from whichever fits.
+func (j *joiner) checkNetwork(check identity.JoinCheck) error {
+	if !j.foundAddresses || j.APIOnly() || check.Settings["overlay"] == string(network.OverlayWireGuard) {
+		return nil
+	}
+	return checkSameNetwork(j.at.Addr(), j.Addresses[0], check.Peers)
 }
 
 // explainJoinError adds what to do if the peer that was asked is not trusted.
@@ -273,18 +294,20 @@ const reachWithin = 5 * time.Second
 
 // reachPeer returns at which address a peer takes connections.
 func reachPeer(ctx context.Context, address string) (netip.AddrPort, error) {
-	ctx, cancel := context.WithTimeout(ctx, reachWithin)
-	defer cancel()
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
+	conn, err := (&net.Dialer{Timeout: reachWithin}).DialContext(ctx, "tcp", address)
 	if _, ok := errors.AsType[*net.DNSError](err); ok {
 		return netip.AddrPort{}, hint.Add(fmt.Errorf("join %s: this machine does not find the name: %w", address, err), "say the IP address that `skein status` shows there")
 	}
 	if err != nil {
 		_, port, _ := net.SplitHostPort(address)
-		return netip.AddrPort{}, hint.Add(
+		var to netip.AddrPort
+		if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Addr != nil {
+			to, _ = netip.ParseAddrPort(failed.Addr.String()) // without it the hint names no command
+		}
+		return netip.AddrPort{}, explainRemoteFirewall(ctx, hint.Add(
 			fmt.Errorf("join %s: no peer can be reached there: %w", address, err),
-			"is it running (`skein status` there), and TCP port "+port+" open in its firewall?",
-		)
+			"check that it runs (`skein status` there) and that its firewall lets this machine in at TCP port "+port,
+		), to)
 	}
 	defer func() { _ = conn.Close() }()
 	at, ok := conn.RemoteAddr().(*net.TCPAddr)

@@ -69,6 +69,7 @@ type node struct {
 	exchange *engine.Exchange // of images, with other peers; nil: there is none
 	network  *network.Network
 	uplink   ownUplink
+	firewall *hostFirewall
 	router   *clusterset.Router // to linked meshes
 	proxy    *proxy.Proxy
 	policies *policy.Enforcer

@@ -20,7 +20,7 @@ import (
 )
 
 // makeNetwork makes the pod network, which also tells the container runtime how pods
-// join it.
+// join it, and the part that lets it through the machine's firewall.
 func (n *node) makeNetwork() (err error) {
 	c := network.Config{
 		Peer: n.record.Name, Peers: n.feed, Addresses: n.Addresses, ClusterCIDRs: n.ClusterCIDRs, Local: n.record.Settings.dnsAddresses(),
@@ -35,6 +35,7 @@ func (n *node) makeNetwork() (err error) {
 		n.uplink.change(func(u *presence.Uplink) { u.WireGuardKey = c.WireGuardKey.String() })
 	}
 	n.network, err = network.New(c)
+	n.firewall = newHostFirewall(n)
 	return err
 }
 

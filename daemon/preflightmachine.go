@@ -20,6 +20,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/controllers"
+	"skein.dev/skein/internal/host/firewall"
 	"skein.dev/skein/kubelet/pressure"
 	"skein.dev/skein/network"
 )
@@ -41,7 +42,11 @@ func Advise(ctx context.Context, c Config) []string {
 		m.hasPeer, m.dnsPort, m.host = err == nil, checkDNSPort(ctx, c), findHostLimits(ctx)
 	}
 	selection, _ := controllers.Select(c.Controllers) // Complete has checked it
-	return slices.Concat(adviseMachine(c, m), c.adviseKubeletConfig(ctx), selection.Notes())
+	advice := adviseMachine(c, m)
+	if line := adviseFirewall(c, firewall.Find(ctx)); line != "" {
+		advice = append(advice, line)
+	}
+	return slices.Concat(advice, c.adviseKubeletConfig(ctx), selection.Notes())
 }
 
 // ProbeEngine returns why the container engine of another program does not answer or could

@@ -34,20 +34,21 @@ func boundForwarded(limit int) func(c net.Conn, inside bool) (leave func()) {
 
 // makeProxyBackend makes what the proxy writes services to. own are the addresses that the peer
 // serves itself.
-func (n *node) makeProxyBackend(own []netip.Addr) (_ proxy.Backend, err error) {
+func (n *node) makeProxyBackend(own []netip.Addr) (backend proxy.Backend, err error) {
 	table := nft.Config{Own: own, Ports: n.reservedAddresses().Ports, Pods: n.ClusterCIDRs}
 	switch n.datapath.Proxy {
 	case network.ProxyIPVS:
-		return ipvs.New(ipvs.Config{Config: table, ClusterOnly: n.ProxyMode != network.ProxyIPVS})
+		backend, err = ipvs.New(ipvs.Config{Config: table, ClusterOnly: n.ProxyMode != network.ProxyIPVS})
 	case network.ProxyUserspace:
 		n.forwarder, err = userspace.New(userspace.Config{
 			Own: own, Ports: table.Ports, Pods: table.Pods, Services: n.ServiceCIDRs,
 			AdmitConnection: boundForwarded(maxForwarded), AdmitFlow: boundForwarded(maxForwarded),
 		})
-		return n.forwarder, err
+		backend = n.forwarder
 	default:
-		return nft.New(table)
+		backend, err = nft.New(table)
 	}
+	return observedBackend{backend, n.firewall.Keeper}, err
 }
 
 // listenForStrangers opens a port at which anybody may ask, within the bounds of the API's strangers.
@@ -55,6 +56,9 @@ func (n *node) listenForStrangers(ctx context.Context, port uint16) (net.Listene
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", port))
 	if err != nil {
 		return nil, err
+	}
+	if port != proxy.HealthPort && port != proxy.MetricsPort { // a Service's healthCheckNodePort
+		l = n.firewall.Expose(l, port)
 	}
 	return n.clients.Limit(l), nil
 }

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"slices"
 
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/status"
@@ -42,6 +43,8 @@ func (p *peer) listParts() []Part {
 		{Name: "links", Run: p.linked.Run, Restart: true},               // the connections to linked meshes
 	}
 	if !p.APIOnly() {
+		parts = slices.Insert(parts, 1, Part{Name: "firewall", Run: p.firewall.run, Restart: true}) // before all that waits for other peers
+
 		parts = append(parts, p.nodeParts()...) // pods, and before them what they ask for at once
 		parts = append(parts, Part{Name: "suspicions", Run: p.suspicions.Run, Restart: true})
 		parts = append(parts, Part{Name: ingress.PartName, Run: p.ingress.Run, Restart: true}) // after pods: clients from outside ask them

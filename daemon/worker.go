@@ -130,13 +130,14 @@ func (w *worker) makeParts(ctx context.Context) error {
 // listParts returns all components in start order; they stop in reverse.
 func (w *worker) listParts() []Part {
 	parts := []Part{
-		{Name: "api", Run: w.forwarder.Run},              // first: all others ask the API through it
-		{Name: "membership", Run: w.peers.Run},           // which full peer that is; ends the worker when the mesh has removed it
-		{Name: "certificates", Run: w.certs.Run},         // one that has expired opens nothing but its own renewal
-		{Name: "addresses", Run: w.followAddresses},      // ends the worker when the machine has moved
-		{Name: "informers", Run: w.runInformers},         // all components read from them
-		{Name: "verify", Run: w.verifyPods},              // until then no pod is ended that the informers do not show
-		{Name: "guard", Run: w.keepGuard, Restart: true}, // it keeps this daemon, and is kept by it
+		{Name: "api", Run: w.forwarder.Run},                    // first: all others ask the API through it
+		{Name: "firewall", Run: w.firewall.run, Restart: true}, // before all that waits for the full peers
+		{Name: "membership", Run: w.peers.Run},                 // which full peer that is; ends the worker when the mesh has removed it
+		{Name: "certificates", Run: w.certs.Run},               // one that has expired opens nothing but its own renewal
+		{Name: "addresses", Run: w.followAddresses},            // ends the worker when the machine has moved
+		{Name: "informers", Run: w.runInformers},               // all components read from them
+		{Name: "verify", Run: w.verifyPods},                    // until then no pod is ended that the informers do not show
+		{Name: "guard", Run: w.keepGuard, Restart: true},       // it keeps this daemon, and is kept by it
 	}
 	parts = append(parts, w.nodeParts()...)
 	parts = append(parts,

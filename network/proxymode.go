@@ -3,11 +3,7 @@ package network
 import (
 	"errors"
 	"fmt"
-	"os"
-	"slices"
-	"strings"
 
-	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/api/hint"
@@ -59,23 +55,7 @@ func ChooseDatapath(m ProxyMode) (Datapath, error) {
 	if err != nil {
 		return Datapath{}, err
 	}
-	return decideDatapath(m, table, nat, hasIPVS && !filtersInput())
-}
-
-// filtersInput reports whether the machine may have a firewall for what comes in. With IPVS that sees
-// the connections to Services, too, and would shut pods out of them.
-func filtersInput() bool {
-	legacy, _ := os.ReadFile("/proc/thread-self/net/ip_tables_names") // it is missing without the module
-	c, err := nftables.New()
-	if err != nil || slices.Contains(strings.Fields(string(legacy)), "filter") {
-		return true
-	}
-	chains, err := c.ListChains()
-	return err != nil || slices.ContainsFunc(chains, func(c *nftables.Chain) bool {
-		return c.Type == nftables.ChainTypeFilter && c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookInput &&
-			slices.Contains([]nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}, c.Table.Family) &&
-			!strings.HasPrefix(c.Table.Name, "skein")
-	})
+	return decideDatapath(m, table, nat, hasIPVS)
 }
 
 // decideDatapath decides for auto or userspace by the errors of making a plain table of nftables and

@@ -1,0 +1,235 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/host/firewall"
+	"skein.dev/skein/network"
+	"skein.dev/skein/network/lb"
+	"skein.dev/skein/proxy"
+)
+
+// hostFirewall connects the keeper of the machine's firewall with the parts that know what must pass.
+type hostFirewall struct {
+	*firewall.Keeper
+
+	node     *node
+	status   atomic.Pointer[firewall.Status] // the last that was reported
+	reported chan struct{}                   // capacity 1
+}
+
+func newHostFirewall(n *node) *hostFirewall {
+	f := &hostFirewall{node: n, reported: make(chan struct{}, 1)}
+	listens := n.datapath.Proxy == network.ProxyUserspace
+	f.Keeper = firewall.New(firewall.Config{
+		Addresses: n.Addresses, Pods: n.ClusterCIDRs, Services: n.ServiceCIDRs, DNS: n.record.Settings.dnsAddresses(), DNSClients: n.DNSClients,
+		Ports: n.reservedAddresses().Ports, Cluster: f.describeCluster, Untranslated: listens || n.ProxyMode == network.ProxyIPVS, Listens: listens,
+		Disabled: !n.ManageFirewall, Log: n.log.With("component", "firewall"),
+		Report: func(s firewall.Status) {
+			f.status.Store(&s)
+			select {
+			case f.reported <- struct{}{}:
+			default:
+			}
+		},
+	})
+	return f
+}
+
+// describeCluster includes the peers that are saved on disk: after a reboot they have to get in
+// before the store can say who is a member.
+func (f *hostFirewall) describeCluster() firewall.Cluster {
+	n := f.node
+	c := firewall.Cluster{Members: n.listSeedAddresses(), OtherCNI: n.network.HasYielded()}
+	for _, p := range n.view.Peers() {
+		c.Members = append(c.Members, p.Addresses...)
+	}
+	for _, p := range n.feed.Peers() {
+		c.Members = append(c.Members, p.Addresses...)
+	}
+	if n.ingress != nil {
+		for _, port := range n.ingress.OpenPorts() {
+			c.Public = append(c.Public, lb.Port{Protocol: lb.TCP, Number: port})
+		}
+	}
+	return c
+}
+
+// run keeps the firewall open for the cluster, and the Node's condition up to date.
+func (f *hostFirewall) run(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var helpers sync.WaitGroup
+	defer helpers.Wait()
+	defer cancel()
+	helpers.Go(func() {
+		for ctx.Err() == nil {
+			view, feed := f.node.view.Changed(), f.node.feed.Changed()
+			f.Wake()
+			select {
+			case <-ctx.Done():
+			case <-view:
+			case <-feed:
+			}
+		}
+	})
+	helpers.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-f.reported:
+				f.node.retryUntilDone(ctx, "write the firewall's condition", f.writeCondition)
+			}
+		}
+	})
+	return f.Run(ctx)
+}
+
+// writeCondition writes no condition for a machine that has never had a firewall.
+func (f *hostFirewall) writeCondition(ctx context.Context) error {
+	n := f.node
+	own, err := n.informers.Core().V1().Nodes().Lister().Get(string(n.record.Name))
+	if err != nil {
+		return fmt.Errorf("read own node: %w", err)
+	}
+	s, now := *f.status.Load(), metav1.NewTime(time.Now())
+	want := corev1.NodeCondition{
+		Type: status.HostFirewall, Status: corev1.ConditionTrue, Reason: "Managed", Message: adviseFirewall(n.Config, s.Firewall),
+		LastHeartbeatTime: now, LastTransitionTime: now,
+	}
+	switch {
+	case s.Err != nil:
+		want.Reason = status.FirewallNotConfigured
+		want.Message = strings.Join(append([]string{"Skein cannot configure the firewall: " + firstLine(s.Err)}, hint.Of(s.Err)...), "; ")
+	case !s.Firewall.Found():
+		want.Status, want.Reason, want.Message = corev1.ConditionFalse, "NoFirewall", "no firewall drops packets by default"
+	case !n.ManageFirewall:
+		want.Reason = "NotManaged"
+	case want.Message == "":
+		want.Status, want.Message = corev1.ConditionFalse, "the firewall does not filter incoming connections"
+	}
+	if showsAlready(own.Status.Conditions, []corev1.NodeCondition{want}) {
+		return nil
+	}
+	patch, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{want}}})
+	if err != nil {
+		return fmt.Errorf("encode condition: %w", err)
+	}
+	if _, err := n.client.CoreV1().Nodes().PatchStatus(ctx, own.Name, patch); err != nil {
+		return fmt.Errorf("write condition of own node: %w", err)
+	}
+	return nil
+}
+
+// listenForIngress opens a TCP port for Ingresses or Gateways, and has the firewall follow at once.
+func (f *hostFirewall) listenForIngress(ctx context.Context, port int) (net.Listener, error) {
+	defer f.Wake()
+	return (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", port))
+}
+
+// observedBackend tells the firewall of the Services that the proxy writes.
+type observedBackend struct {
+	proxy.Backend
+
+	firewall *firewall.Keeper
+}
+
+func (b observedBackend) Apply(ctx context.Context, ch lb.Change) error {
+	err := b.Backend.Apply(ctx, ch)
+	b.firewall.Observe(ch, err)
+	return err
+}
+
+// listMemberPorts returns the ports at which the other members must reach this machine.
+func (c Config) listMemberPorts() []lb.Port {
+	ports := []lb.Port{{Protocol: lb.TCP, Number: uint16(c.Port)}, {Protocol: lb.UDP, Number: uint16(c.Port)}, {Protocol: lb.TCP, Number: uint16(c.GuardPort)}}
+	if c.APIOnly() {
+		return ports
+	}
+	return append(ports, lb.Port{Protocol: lb.TCP, Number: uint16(c.NodePort)}, lb.Port{Protocol: lb.UDP, Number: network.VXLANPort})
+}
+
+func (c Config) managesFirewall() bool { return c.ManageFirewall && !c.APIOnly() }
+
+// formatAllowCommands returns one shell command that opens all the ports.
+func formatAllowCommands(f firewall.Firewall, from netip.Prefix, ports []lb.Port) string {
+	return "`" + f.AllowCommand(from, ports...) + "`"
+}
+
+// adviseFirewall says what the administrator has to open, "" if nothing.
+func adviseFirewall(c Config, f firewall.Firewall) string {
+	from, ports := firewall.FindPrivateSubnet(c.Addresses), c.listMemberPorts()
+	switch {
+	case !f.Found(), !f.FiltersInput && (c.ManageFirewall || c.APIOnly()):
+		return ""
+	case c.managesFirewall():
+		return fmt.Sprintf("the firewall (%s) lets in only the cluster's members, pods and Services; for new machines and outside clients of the API, run %s",
+			f.Name, formatAllowCommands(f, from, ports[:1]))
+	}
+	var steps []string
+	if f.FiltersInput {
+		steps = append(steps, "let the other machines in with "+formatAllowCommands(f, from, ports))
+	}
+	if !c.APIOnly() {
+		steps = append(steps, "let the pods' traffic pass as docs/firewalls.md describes")
+	}
+	return fmt.Sprintf("Skein does not manage the firewall (%s) of this machine: %s", f.Name, strings.Join(steps, ", and "))
+}
+
+// admitCallback lets the peer at an address call this machine back, which is not a member yet.
+// The function that it returns closes the firewall again.
+func (c Config) admitCallback(ctx context.Context, from netip.Addr) (undo func() error) {
+	if !c.managesFirewall() || !firewall.Find(ctx).FiltersInput {
+		return func() error { return nil }
+	}
+	k := firewall.New(firewall.Config{
+		Addresses: c.Addresses, Ports: c.listMemberPorts(),
+		Cluster: func() firewall.Cluster { return firewall.Cluster{Members: []netip.Addr{from}} },
+	})
+	k.Sync(ctx) // if that fails, the peer says which ports it does not reach
+	return func() error { return k.Clean(context.WithoutCancel(ctx)) }
+}
+
+// explainClosedPorts adds to a peer's refusal the command that opens this machine's ports to it.
+func (c Config) explainClosedPorts(ctx context.Context, refusal error, from netip.Addr) error {
+	if !strings.Contains(refusal.Error(), "in its firewall") {
+		return refusal
+	}
+	f := firewall.Find(ctx)
+	if !f.FiltersInput {
+		return refusal
+	}
+	source := firewall.FindPrivateSubnet(c.Addresses)
+	if !source.Contains(from) {
+		source = netip.PrefixFrom(from, from.BitLen())
+	}
+	return hint.Append(refusal, "on this machine, run "+formatAllowCommands(f, source, c.listMemberPorts()))
+}
+
+// explainRemoteFirewall adds to the error of a connection to peers how to open their port. Their
+// firewall cannot be seen from here, so it goes by that of this machine.
+func explainRemoteFirewall(ctx context.Context, err error, to netip.AddrPort) error {
+	if err == nil {
+		return nil
+	}
+	f := firewall.Find(ctx)
+	own, known := sourceTo(to.Addr())
+	if !known || !f.FiltersInput || own == to.Addr() {
+		return hint.Append(err, "`skein check` there prints the command that opens it")
+	}
+	return hint.Append(err, fmt.Sprintf("with %s there, too, run %s on every peer; otherwise `skein check` there prints the command",
+		f.Name, formatAllowCommands(f, netip.PrefixFrom(own, own.BitLen()), []lb.Port{{Protocol: lb.TCP, Number: to.Port()}})))
+}
