@@ -82,6 +82,7 @@ type Config struct {
 	Cloud     cloud.Provider
 
 	ManageFirewall bool // let the cluster's traffic through the machine's firewall
+	PodProbe       bool // check pods' traffic, and be not Ready if it fails
 }
 
 // DefaultConfig returns the settings of a peer that is given no flags.
@@ -106,6 +107,7 @@ func DefaultConfig() Config {
 		Scheduler:      true,
 		Dashboard:      true,
 		ManageFirewall: true,
+		PodProbe:       true,
 		Controllers:    []string{"*"},
 		ImageHigh:      85,
 		LogLevel:       "info",
@@ -175,6 +177,7 @@ func (c *Config) addPodFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.CNIConfDir, "cni-conf-dir", c.CNIConfDir, "directory of network configurations; another network's there connects the pods in place of Skein's (default: cni/net.d in the data directory, /etc/cni/net.d with --runtime-endpoint)")
 	fs.StringVar((*string)(&c.ProxyMode), "proxy-mode", string(c.ProxyMode), "what leads connections to Services to their pods: nftables, ipvs, or userspace (the daemon itself, without NetworkPolicies); auto is ipvs for cluster addresses where the kernel has it, else nftables, else userspace")
 	fs.BoolVar(&c.ManageFirewall, "manage-firewall", c.ManageFirewall, "let pods, Services and the cluster's members through this machine's firewall (ufw, firewalld, iptables, nftables); false leaves that to you")
+	fs.BoolVar(&c.PodProbe, "pod-probe", c.PodProbe, "check that pods reach the cluster DNS, Services and other machines; a machine that fails is not Ready")
 	fs.StringVar(&c.KubeletConfig, "kubelet-config", c.KubeletConfig, "KubeletConfiguration file; flags outrank it, and what is not honoured is named at the start")
 	fs.StringVar(&c.KubeletConfigDir, "kubelet-config-dir", c.KubeletConfigDir, "directory of drop-ins (*.conf) that are merged into it in the order of their names")
 	fs.StringVar(&c.CredentialConfig, "image-credential-provider-config", c.CredentialConfig, "CredentialProviderConfig file, or a directory of them: programs that are asked for logins to registries")
@@ -383,7 +386,7 @@ func setFlag(fs *pflag.FlagSet, key string, value any) error {
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "cloud-config", "cloud-provider", "controller-options", "dashboard", "history-copies", "image-credential-provider-bin-dir", "image-credential-provider-config", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "manage-firewall", "manifests-dir", "monitoring", "monitoring-max-series", "monitoring-retention", "providers-dir", "proxy-mode", "runtime-config-dir", "scheduler-config", "service-node-port-range", "tls-san", "vip"}
+	return []string{"access-log", "cloud-config", "cloud-provider", "controller-options", "dashboard", "history-copies", "image-credential-provider-bin-dir", "image-credential-provider-config", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "manage-firewall", "manifests-dir", "monitoring", "monitoring-max-series", "monitoring-retention", "pod-probe", "providers-dir", "proxy-mode", "runtime-config-dir", "scheduler-config", "service-node-port-range", "tls-san", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

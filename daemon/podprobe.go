@@ -10,7 +10,7 @@ func newPodProbe(n *node) (*podprobe.Probe, error) {
 			DNS: n.record.Settings.dnsAddresses(), Domain: n.ClusterDomain,
 			APIPort: uint16(n.Port), GuardPort: uint16(n.GuardPort), NoMasquerade: n.datapath.NoNftables,
 		},
-		Version: n.version, Network: n.network, Peers: n.feed, View: n.view,
+		Off: !n.PodProbe, Version: n.version, Network: n.network, Peers: n.feed, View: n.view,
 		Client: n.client, Informers: n.informers, Log: n.log.With("component", "pod-probe"),
 	})
 }
