@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/status"
 	"skein.dev/skein/daemon"
 	"skein.dev/skein/guard"
 )
@@ -41,6 +42,9 @@ const (
 	// troubledAfter bounds the wait for a peer with a known problem, such as a missing
 	// quorum: further steps that it reaches do not make it Ready.
 	troubledAfter = 20 * time.Second
+	// probeAfter is the time that the probe of pods' traffic has to take back a finding
+	// from before the start.
+	probeAfter = 15 * time.Second
 	// lookEvery is the interval between two looks at the starting peer.
 	lookEvery = time.Second
 )
@@ -136,6 +140,9 @@ type startWatcher struct {
 	step     string // what is waited for
 	last     error  // why it is not there yet
 	engine   error  // why the container engine of another program did not answer
+
+	traffic      error     // why the probe of pods' traffic keeps the Node from being Ready
+	trafficSince time.Time // when that was first seen
 }
 
 // isReady reports whether the peer is Ready as the mesh sees it, not only as its own
@@ -157,6 +164,7 @@ func (w *startWatcher) isReady(ctx context.Context) bool {
 		return false
 	}
 	w.step = "the node"
+	w.noteTraffic(&remembered, time.Now())
 	if w.last = judgeNode(&remembered); w.last != nil {
 		return false
 	}
@@ -167,10 +175,24 @@ func (w *startWatcher) isReady(ctx context.Context) bool {
 	return w.last == nil
 }
 
+// noteTraffic records whether the probe of pods' traffic has found a fault on the node.
+func (w *startWatcher) noteTraffic(n *corev1.Node, now time.Time) {
+	if w.traffic == nil {
+		w.trafficSince = now
+	}
+	w.traffic = nil
+	for _, c := range n.Status.Conditions {
+		if _, atFault := status.ParseProbeReason(c.Reason); c.Type == status.PodTrafficFails && atFault {
+			w.traffic = errors.New(c.Message)
+		}
+	}
+}
+
 // readProgress observes the daemon: whether a part fails, and how much CPU time it has
 // had.
 func (w *startWatcher) readProgress(ctx context.Context) startProgress {
 	s := startProgress{step: w.step, failing: len(daemon.ReadFailures(w.cfg)) > 0 || w.engine != nil}
+	s.failing = s.failing || w.traffic != nil && time.Since(w.trafficSince) >= probeAfter
 	if d, ok := w.askGuard(ctx); ok {
 		s.failing = s.failing || d.State == guard.Crashing
 		s.cpuTime = measureWork(d.PID)
@@ -195,7 +217,8 @@ func (w *startWatcher) askGuard(ctx context.Context) (guard.Guard, bool) {
 
 // explainNotReady returns why the peer is not Ready, from the best source there is: the
 // mesh's quorum, without which parts fail too, the failures of its parts, its container
-// engine, the daemon's last log line, or else the last request that failed.
+// engine, the probe of pods' traffic, the daemon's last log line, or else the last request
+// that failed.
 func (w *startWatcher) explainNotReady(ctx context.Context) error {
 	not := func(why error) error { return fmt.Errorf("peer %s: %w: %w", w.cfg.Name, errNotReady, why) }
 	if err := w.checkQuorum(ctx); err != nil {
@@ -210,6 +233,9 @@ func (w *startWatcher) explainNotReady(ctx context.Context) error {
 	}
 	if w.engine != nil {
 		return not(w.engine)
+	}
+	if w.traffic != nil {
+		return hint.Add(not(w.traffic), "`skein status` says where to look")
 	}
 	log := filepath.Join(w.cfg.DataDir, daemon.LogFile)
 	if d, ok := w.askGuard(ctx); ok && d.LastExit != "" && d.Starts > 1 {
