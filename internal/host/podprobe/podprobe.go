@@ -229,7 +229,11 @@ func (p *Probe) runRound(ctx context.Context, tracker *verdict.Tracker, round in
 	if round > 0 && sleep.For(ctx, settleTime) != nil {
 		return
 	}
-	p.record(ctx, tracker, pl.ask(ctx, pods.client, status.PodDNS, status.PodToPod, status.PodService, status.PodEgress))
+	local := pl.ask(ctx, pods.client, status.PodDNS, status.PodToPod, status.PodService, status.PodEgress)
+	p.record(ctx, tracker, local)
+	if hasFailure(local) {
+		return // it would fail the overlay too, and say nothing about it
+	}
 	overlay := pl.ask(ctx, pods.client, status.PodOverlay)
 	if overlay[0].Outcome == verdict.Failed {
 		overlay[0].Outcome = p.assignBlame(ctx, pl.asked)
@@ -256,11 +260,10 @@ func (p *Probe) record(ctx context.Context, tracker *verdict.Tracker, results []
 		tracker.Observe(r, time.Now())
 	}
 	now := tracker.Verdict()
-	failed := slices.ContainsFunc(results, func(r verdict.Result) bool { return r.Outcome == verdict.Failed })
 	p.mu.Lock()
 	before := p.verdict
 	p.verdict = now
-	p.settled = p.settled || !failed && results[0].Step != status.PodOverlay
+	p.settled = p.settled || !hasFailure(results)
 	p.mu.Unlock()
 	switch now {
 	case before:
@@ -271,6 +274,10 @@ func (p *Probe) record(ctx context.Context, tracker *verdict.Tracker, results []
 		p.cfg.Log.WarnContext(ctx, "pods' traffic fails", "reason", now.Reason(), "finding", now.Message)
 	}
 	signal(p.outdated)
+}
+
+func hasFailure(results []verdict.Result) bool {
+	return slices.ContainsFunc(results, func(r verdict.Result) bool { return r.Outcome == verdict.Failed })
 }
 
 // signal wakes the reader of a channel of capacity one. It never blocks.
