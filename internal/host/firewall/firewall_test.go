@@ -33,6 +33,7 @@ const handWritten = `nft 'table inet wall {
 type machine struct {
 	host, pod, member, stranger *nstest.NS
 	cfg                         firewall.Config
+	acceptsDNAT                 bool // its firewall accepts every translated connection
 }
 
 func newMachine(t *testing.T) *machine {
@@ -115,6 +116,7 @@ func (m *machine) writeServices(t *testing.T) *firewall.Keeper {
 	change := lb.Change{Set: []lb.Service{
 		service("10.96.0.7:80", "10.244.2.2:8080"), service("10.96.0.8:80", "192.168.7.1:9100"), service("10.96.0.9:80", "10.244.1.2:8080"),
 		service("0.0.0.0:30080", "10.244.1.2:8080"), service("192.0.2.70:81", "10.244.1.2:8080"),
+		service("192.0.2.10:6443", "192.168.7.1:6443"), service("192.0.2.70:6443", "10.244.1.2:8080"),
 	}}
 	table, err := nft.New(nft.Config{NetNS: m.host.Path})
 	if err == nil {
@@ -164,6 +166,9 @@ func (m *machine) wantOpenForCluster(t *testing.T) {
 		{"a stranger reaches an Ingress", m.stranger, "", "192.168.7.1:80", true},
 		{"a stranger reaches a node port", m.stranger, "", "192.168.7.1:30080", true},
 		{"a stranger reaches a load balancer", m.stranger, "", "192.0.2.70:81", true},
+		{"a stranger reaches a load balancer with the API's port", m.stranger, "", "192.0.2.70:6443", true},
+		{"a member reaches the API's virtual address", m.member, "", "192.0.2.10:6443", true},
+		{"a stranger reaches the API's virtual address", m.stranger, "", "192.0.2.10:6443", m.acceptsDNAT},
 		{"a pod reaches another program", m.pod, "", "192.168.7.1:5432", false},
 		{"a member reaches another program", m.member, "", "192.168.7.1:5432", false},
 		{"a pod's address from the wire opens Skein's port", m.member, "10.244.2.2", "192.168.7.1:6443", false},

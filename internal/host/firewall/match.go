@@ -17,11 +17,11 @@ type match = []expr.Any
 
 // family has what differs between IPv4 and IPv6.
 type family struct {
-	table       *nftables.Table
-	addrType    nftables.SetDatatype
-	size        uint32 // of an address
-	source      uint32 // its offset in the header; the destination follows it
-	icmp        byte
+	table    *nftables.Table
+	addrType nftables.SetDatatype
+	size     uint32 // of an address
+	source   uint32 // its offset in the header; the destination follows it
+	icmp     byte
 }
 
 func families() []family {

@@ -71,7 +71,7 @@ func (k *Keeper) Observe(ch lb.Change, result error) {
 		record(f, false, nil)
 	}
 	for _, s := range ch.Set {
-		record(s.Front, !contains(k.cfg.Services, s.Front.Addr), k.listOwnBackends(s))
+		record(s.Front, k.isPublic(s), k.listOwnBackends(s))
 	}
 	if partly {
 		for _, s := range refused.Services { // its port may be another program's
@@ -81,6 +81,14 @@ func (k *Keeper) Observe(ch lb.Change, result error) {
 	if changed {
 		k.Wake()
 	}
+}
+
+// isPublic reports whether a front is for everybody. Cluster addresses are not, and neither is the
+// API's virtual address, which is one of Skein's ports with a machine behind it.
+func (k *Keeper) isPublic(s lb.Service) bool {
+	isAPI := slices.Contains(k.cfg.Ports, lb.Port{Protocol: s.Front.Protocol, Number: s.Front.Port}) &&
+		slices.ContainsFunc(s.Backends, func(b netip.AddrPort) bool { return b.Port() == s.Front.Port && !contains(k.cfg.Pods, b.Addr()) })
+	return !isAPI && !contains(k.cfg.Services, s.Front.Addr)
 }
 
 // listOwnBackends returns the ports at which other members reach a Service's backends on this

@@ -79,6 +79,7 @@ func (m *machine) start(t *testing.T, command string) *bufio.Reader {
 func TestFirewalldLetsTheClusterPassAlsoAfterAReload(t *testing.T) {
 	needProgram(t, "firewalld")
 	m := newMachine(t)
+	m.acceptsDNAT = true
 	bus, err := m.start(t, "dbus-daemon --session --nofork --print-address --address=unix:path="+filepath.Join(t.TempDir(), "bus")).ReadString('\n')
 	if err != nil {
 		t.Fatal(err)
