@@ -27,8 +27,8 @@ setup=$(
 	cat <<-SETUP
 		apt-get install -q -y --no-install-recommends grub-pc-bin
 		printf '%s\n' 'linux /vmlinuz root=/dev/vda1 ro console=ttyS0 net.ifnames=0 $arguments' 'initrd /initrd.img' boot >/boot/grub.cfg
-		grub-mkimage -O i386-pc -p '(hd0,msdos1)/boot' -c /boot/grub.cfg biosdisk part_msdos ext2 linux boot |
-			cat /usr/lib/grub/i386-pc/boot.img - >/boot/loader.img
+		grub-mkimage -O i386-pc -p '(hd0,msdos1)/boot' -c /boot/grub.cfg biosdisk part_msdos ext2 linux boot -o /boot/core.img
+		cat /usr/lib/grub/i386-pc/boot.img /boot/core.img >/boot/loader.img
 		sed -i 's,/dev/vda ,/dev/vda1 ,' /etc/fstab
 
 		useradd --create-home --shell /bin/bash vagrant
@@ -44,9 +44,10 @@ setup=$(
 			>/etc/systemd/system/ssh.service.d/host-key.conf
 
 		# Vagrant does what cloud-init would do, and expects DHCP on the first interface.
-		touch /etc/cloud/cloud-init.disabled
+		apt-get purge -q -y cloud-init isc-dhcp-client
 		printf '%s\n' '[Match]' 'Name=eth0' '[Network]' 'DHCP=ipv4' >/etc/systemd/network/eth0.network
 		systemctl enable systemd-networkd.service
+		rm -rf /var/cache/apt/archives/*.deb /var/cache/apt/*.bin
 	SETUP
 )
 server=$("$(dirname "$0")/../../tests/vm/stock.sh" "$cache" amd64 "$setup")
