@@ -77,4 +77,10 @@ end
 RUBY
 
 # No exec: the first process has to reap the guests that end.
-"$@"
+"$@" && exit
+if [[ -n ${SKEIN_VM_KEEP:-} ]]; then
+	echo "sandbox: the guests keep running; enter with nsenter, and remove $SANDBOX/keep when you are done" >&2
+	touch "$SANDBOX/keep"
+	while [[ -e $SANDBOX/keep ]]; do sleep 1; done
+fi
+exit 1
