@@ -10,6 +10,7 @@ package firewall
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"log/slog"
 	"net/netip"
@@ -80,8 +81,10 @@ type Keeper struct {
 	wake     chan struct{} // capacity 1
 	declared declared
 
-	mu      sync.Mutex // held during a sync; guards the field below
+	mu      sync.Mutex // held during a sync; guards the fields below
 	written *needs     // what the table of marks has; nil: unknown
+	// stamp is a comment in those tables. It tells them from a copy that was saved and loaded again.
+	stamp string
 }
 
 // New returns a Keeper. It does not touch the kernel.
@@ -207,9 +210,9 @@ func (k *Keeper) openLocked(ctx context.Context, found ruleset, want needs) erro
 		}
 		errs = append(errs, err)
 	}
-	if found.markTables < len(families()) || k.written == nil || !reflect.DeepEqual(want, *k.written) {
-		k.written = nil
-		if err := writeMarks(k.cfg, want); err != nil {
+	if !slices.Equal(found.stamps, slices.Repeat([]string{k.stamp}, len(families()))) || k.written == nil || !reflect.DeepEqual(want, *k.written) {
+		k.written, k.stamp = nil, rand.Text()
+		if err := writeMarks(k.cfg, want, k.stamp); err != nil {
 			return errors.Join(append(errs, err)...)
 		}
 		k.written = &want

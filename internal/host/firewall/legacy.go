@@ -140,8 +140,8 @@ func legacyRule() string {
 	return fmt.Sprintf("-m mark --mark %#x/%#x -m comment --comment %s -j ACCEPT", acceptMark, acceptMark, ruleComment)
 }
 
-// changeLegacy inserts (-I) or deletes (-D) Skein's rule.
-func (h hook) changeLegacy(ctx context.Context, verb string) error {
-	_, err := runLegacy(ctx, h.legacy, append([]string{"-w", verb, h.name}, strings.Fields(legacyRule())...)...)
+// changeLegacy inserts (-I) or deletes (-D) Skein's rule, as the command says.
+func (h hook) changeLegacy(ctx context.Context, command ...string) error {
+	_, err := runLegacy(ctx, h.legacy, slices.Concat([]string{"-w"}, command, strings.Fields(legacyRule()))...)
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
+	"github.com/google/nftables/userdata"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
@@ -23,6 +24,8 @@ import (
 const (
 	// markTable is the name of the tables that decide which packets the cluster needs.
 	markTable = "skein-firewall"
+	// neededChain marks a packet and its connection. Its first rule has the stamp as a comment.
+	neededChain = "needed"
 	// acceptMark is the bit that these packets and their connections get. The three bits above it
 	// belong to the CNI's portmap plugin and to the proxy.
 	acceptMark = 0x1000
@@ -40,14 +43,24 @@ const (
 type marker struct {
 	family
 
-	cfg  Config
-	want needs
+	cfg   Config
+	want  needs
+	stamp string
 
 	members, inside, public, fronts, nodePorts *nftables.Set
 }
 
 // writeMarks replaces the tables of marks in one transaction.
-func writeMarks(cfg Config, want needs) error {
+func writeMarks(cfg Config, want needs, stamp string) error {
+	err := writeTables(cfg, want, stamp, false)
+	if errors.Is(err, unix.EEXIST) { // the sets of a saved ruleset have other flags
+		err = writeTables(cfg, want, stamp, true)
+	}
+	return err
+}
+
+// writeTables keeps the sets that exist, unless anew is set.
+func writeTables(cfg Config, want needs, stamp string, anew bool) error {
 	c, err := nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error {
 		const size = 16 << 20 // a transaction is one message
 		return errors.Join(c.SetReadBuffer(size), c.SetWriteBuffer(size))
@@ -56,7 +69,10 @@ func writeMarks(cfg Config, want needs) error {
 		return fmt.Errorf("open nftables: %w", err)
 	}
 	for _, f := range families() {
-		m := &marker{family: f, cfg: cfg, want: want}
+		m := &marker{family: f, cfg: cfg, want: want, stamp: stamp}
+		if anew {
+			c.DelTable(c.AddTable(f.table))
+		}
 		c.FlushTable(c.AddTable(f.table))
 		if err := m.writeSets(c); err != nil {
 			return fmt.Errorf("write nftables table %s: %w", markTable, err)
@@ -161,8 +177,9 @@ func (m *marker) writeChains(c *nftables.Conn) {
 	after := hook("after-nat", nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+2)
 	add(after, allOf(hasBits(&expr.Meta{Key: expr.MetaKeyMARK, Register: 1}, acceptMark), isProxied()), markConnection()...)
 	unmarking(after)
-	needed := c.AddChain(&nftables.Chain{Name: "needed", Table: m.table})
-	add(needed, []match{markPacket(acceptMark), markConnection()})
+	needed := c.AddChain(&nftables.Chain{Name: neededChain, Table: m.table})
+	c.AddRule(&nftables.Rule{Table: m.table, Chain: needed, Exprs: markPacket(acceptMark), UserData: userdata.AppendString(nil, userdata.TypeComment, m.stamp)})
+	add(needed, []match{markConnection()})
 	mark, leave := &expr.Verdict{Kind: expr.VerdictGoto, Chain: needed.Name}, &expr.Verdict{Kind: expr.VerdictAccept}
 	for _, h := range []struct {
 		name                   string
@@ -178,6 +195,9 @@ func (m *marker) writeChains(c *nftables.Conn) {
 		{"output", nftables.ChainHookOutput, markOutputPriority, m.matchOutput(), nil, nil},
 	} {
 		ch := unmarking(hook(h.name, h.at, h.priority)) // another program's use of the bit must open nothing
+		if h.at == nftables.ChainHookInput {
+			add(ch, m.matchForgedTunnel(), leave)
+		}
 		add(ch, hasBits(&expr.Ct{Key: expr.CtKeyMARK, Register: 1}, acceptMark), append(markPacket(acceptMark), leave)...)
 		if h.at == nftables.ChainHookForward { // a pod's connection may be older than the firewall
 			add(ch, allOf(isReply(), onLinks(expr.MetaKeyOIFNAME, podLinks)), mark)
@@ -192,13 +212,28 @@ func (m *marker) writeChains(c *nftables.Conn) {
 	}
 }
 
+// matchForgedTunnel matches packets for the tunnel that have a member's address but arrive where that
+// member is not. VXLAN has no handshake and authenticates nobody, so a single one would reach any pod.
+func (m *marker) matchForgedTunnel() []match {
+	return allOf(toPorts(portRange{lb.UDP, network.VXLANPort, network.VXLANPort}), inSet(m.members, m.loadSource()), comesByAnotherRoute())
+}
+
 // fromPods matches packets of this machine's pods. It goes by the interface, which nobody can forge.
+// The names of another CNI's interfaces are unknown, so there it goes by those that are not among them.
 func (m *marker) fromPods() []match {
 	own := onLinks(expr.MetaKeyIIFNAME, podLinks)
-	if m.want.otherCNI {
-		return append(own, allOf(m.inRanges(m.loadSource(), m.cfg.Pods), comesByItsRoute())...)
+	if len(m.want.outer) > 0 {
+		return append(own, allOf(m.fromOtherCNI(), arrivesOnNoneOf(m.want.outer))...)
 	}
 	return own
+}
+
+// fromOtherCNI matches what may be a packet of another CNI's pod, on this machine or on another.
+func (m *marker) fromOtherCNI() []match {
+	if !m.want.otherCNI {
+		return nil
+	}
+	return allOf(m.inRanges(m.loadSource(), m.cfg.Pods), comesByItsRoute())
 }
 
 // fromTunnels matches packets from the tunnels, which accept packets from members only.
@@ -257,10 +292,13 @@ func (m *marker) matchInput() []match {
 func (m *marker) matchForward() []match {
 	toPods := m.inRanges(m.loadDestination(), m.cfg.Pods)
 	direct := append(m.inRanges(m.loadSource(), m.cfg.Pods), inSet(m.members, m.loadSource())...)
+	if !m.want.otherCNI {
+		direct = allOf(direct, onLinks(expr.MetaKeyOIFNAME, podLinks))
+	}
 	return slices.Concat(
 		m.fromPods(),
 		allOf(append(fromTunnels(), onLinks(expr.MetaKeyIIFNAME, tun.Link)...), toPods),
-		allOf(direct, toPods, onLinks(expr.MetaKeyOIFNAME, podLinks), comesByItsRoute()),
+		allOf(direct, toPods, comesByItsRoute()),
 		allOf(onLinks(expr.MetaKeyOIFNAME, userspace.Link), m.toAddressedFront()),
 	)
 }
@@ -283,5 +321,5 @@ func (m *marker) matchTrusted() []match {
 // matchSpared matches the part of that which may reach the machine although the cluster does not
 // need it: its own packets, and those of pods to ports that the administrator has opened.
 func (m *marker) matchSpared() []match {
-	return append(onLinks(expr.MetaKeyIIFNAME, "lo"), allOf(m.fromPods(), toPorts(m.want.podPorts...))...)
+	return append(onLinks(expr.MetaKeyIIFNAME, "lo"), allOf(append(m.fromPods(), m.fromOtherCNI()...), toPorts(m.want.podPorts...))...)
 }

@@ -67,6 +67,15 @@ func onLinks(key expr.MetaKey, names ...string) (out []match) {
 	return out
 }
 
+// arrivesOnNoneOf matches packets from any interface but these.
+func arrivesOnNoneOf(names []string) []match {
+	var all match
+	for _, name := range names {
+		all = append(all, &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: []byte(name + "\x00")})
+	}
+	return []match{all}
+}
+
 // allOf returns the matches for packets that meet one match of each list.
 func allOf(lists ...[]match) []match {
 	out := []match{nil}
@@ -108,10 +117,16 @@ func isReply() []match {
 }
 
 // comesByItsRoute matches packets that arrive on the interface through which their source is reached.
-func comesByItsRoute() []match {
+func comesByItsRoute() []match { return compareRoute(expr.CmpOpNeq) }
+
+// comesByAnotherRoute matches all other packets.
+func comesByAnotherRoute() []match { return compareRoute(expr.CmpOpEq) }
+
+// compareRoute compares with zero, which stands for no route to the source through the packet's interface.
+func compareRoute(op expr.CmpOp) []match {
 	return []match{{
 		&expr.Fib{Register: 1, FlagSADDR: true, FlagIIF: true, ResultOIF: true},
-		&expr.Cmp{Register: 1, Op: expr.CmpOpNeq, Data: make([]byte, 4)},
+		&expr.Cmp{Register: 1, Op: op, Data: make([]byte, 4)},
 	}}
 }
 

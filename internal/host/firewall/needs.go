@@ -19,6 +19,7 @@ type needs struct {
 	public   []lb.Port  // open to everybody
 	fronts   []lb.Front // of Services and host ports, for clients outside the cluster
 	otherCNI bool
+	outer    []string // with another CNI: the interfaces that certainly lead to none of this machine's pods
 	// complete is false until the proxy has written its Services. Until then nothing is closed that
 	// an earlier daemon has opened, so that a restart interrupts no Service.
 	complete bool
@@ -133,6 +134,15 @@ func (e *exposed) Close() error {
 }
 
 func (k *Keeper) gatherNeeds() needs {
+	n := k.gatherDeclared()
+	n.fronts = dropOwnPorts(k.cfg, n.fronts)
+	if n.otherCNI {
+		n.outer = listOuterLinks(k.cfg)
+	}
+	return n
+}
+
+func (k *Keeper) gatherDeclared() needs {
 	c, d := k.cfg.Cluster(), &k.declared
 	d.mu.Lock()
 	defer d.mu.Unlock()

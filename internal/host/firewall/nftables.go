@@ -101,6 +101,14 @@ func (s *ruleset) readFamily(c *netlink.Conn, family nftables.TableFamily) error
 		at := parseAttributes(ch[unix.NFTA_CHAIN_HOOK]).number(unix.NFTA_HOOK_HOOKNUM)
 		h.input = at == unix.NF_INET_LOCAL_IN
 		switch {
+		case h.table == markTable && h.name == neededChain:
+			rules, err := readRules(c, h, h.name)
+			errs = append(errs, err)
+			for _, r := range rules {
+				if r.comment != "" {
+					s.stamps = append(s.stamps, r.comment)
+				}
+			}
 		case ch.text(unix.NFTA_CHAIN_TYPE) != "filter", !h.input && at != unix.NF_INET_FORWARD && at != unix.NF_INET_LOCAL_OUT:
 		case h.table == markTable && h.name == "input":
 			s.markTables++
@@ -126,6 +134,9 @@ func readRules(c *netlink.Conn, in hook, chain string) ([]rule, error) {
 	rules := make([]rule, 0, len(all))
 	for _, a := range all {
 		r := rule{handle: a.number(unix.NFTA_RULE_HANDLE), ours: bytes.Contains(a[unix.NFTA_RULE_USERDATA], encodeComment())}
+		if in.table == markTable {
+			r.comment, _ = userdata.GetString(a[unix.NFTA_RULE_USERDATA], userdata.TypeComment)
+		}
 		for _, item := range listAttributes(a[unix.NFTA_RULE_EXPRESSIONS]) {
 			e := parseAttributes(item.Data)
 			r.addExpression(e.text(unix.NFTA_EXPR_NAME), parseAttributes(e[unix.NFTA_EXPR_DATA]))
@@ -167,10 +178,16 @@ func (h hook) insertNftables() error {
 	c, err := nftables.New()
 	if err == nil {
 		table := &nftables.Table{Family: h.family, Name: h.table}
-		c.InsertRule(&nftables.Rule{
+		r := &nftables.Rule{
 			Table: table, Chain: &nftables.Chain{Table: table, Name: h.name}, UserData: encodeComment(),
 			Exprs: append(marked, &expr.Counter{}, &expr.Verdict{Kind: expr.VerdictAccept}),
-		})
+		}
+		if len(h.above) == 0 {
+			c.InsertRule(r)
+		} else {
+			r.Position = h.above[len(h.above)-1].handle
+			c.AddRule(r)
+		}
 		err = c.Flush()
 	}
 	if err != nil {

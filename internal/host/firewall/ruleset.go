@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/google/nftables"
@@ -15,10 +16,11 @@ const ruleComment = "skein"
 // ruleset is what matters of the machine's packet filters.
 type ruleset struct {
 	hooks      []hook
-	firewalld  bool // its nftables table exists in this network namespace
-	markTables int  // how many of Skein's exist
-	noNftables bool // the kernel has none
-	incomplete bool // a part could not be read
+	firewalld  bool     // its nftables table exists in this network namespace
+	markTables int      // how many of Skein's exist
+	stamps     []string // all that are in those
+	noNftables bool     // the kernel has none
+	incomplete bool     // a part could not be read
 }
 
 // hook is another program's base chain for input, forwarded or output packets.
@@ -29,6 +31,7 @@ type hook struct {
 	input       bool
 	closed      bool   // it drops what no rule accepts
 	ours        []rule // Skein's rules in it
+	above       []rule // its first rules, which Skein's has to follow
 	jumps       []string
 }
 
@@ -51,6 +54,7 @@ type rule struct {
 	target      string // the chain for jumps and goesTo
 	ours        bool
 	handle      uint64 // in nftables
+	comment     string // only in the tables of marks
 }
 
 // readRuleset returns what it could read, also with an error.
@@ -74,6 +78,21 @@ func (h *hook) examine(dropsByPolicy bool, rulesOf func(chain string) []rule) {
 		}
 	}
 	h.closed = dropsByPolicy || findDefault(h.name, rulesOf) == drops
+	h.above = findBans(rulesOf(h.name), rulesOf)
+}
+
+// findBans returns the first rules of a chain, up to the last jump to a list of banned clients. The
+// programs that keep such lists put their jumps first, so whichever started last would otherwise win.
+func findBans(rules []rule, rulesOf func(string) []rule) (above []rule) {
+	for i, r := range rules {
+		if r.verdict != jumps || strings.HasPrefix(r.target, "ufw") || !r.conditional && findDefault(r.target, rulesOf) == drops {
+			break // the cluster's traffic might not get any further
+		}
+		if r.target == "DOCKER-USER" || strings.HasPrefix(r.target, "f2b-") {
+			above = rules[:i+1]
+		}
+	}
+	return above
 }
 
 // findDefault returns what a chain does with a packet that meets no condition. The kernel allows no
@@ -106,11 +125,11 @@ func (h hook) jumpsTo(prefix string) bool {
 	return slices.ContainsFunc(h.jumps, func(chain string) bool { return strings.HasPrefix(chain, prefix) })
 }
 
-// insertRule puts the rule first. Further down it would not be reached: ufw, for one, drops packets
-// for addresses that the machine does not have, as those for IPVS are.
+// insertRule puts the rule first, apart from bans. Further down it would not be reached: ufw, for one,
+// drops packets for addresses that the machine does not have, as those for IPVS are.
 func (h hook) insertRule(ctx context.Context) error {
 	if h.legacy != "" {
-		return h.changeLegacy(ctx, "-I")
+		return h.changeLegacy(ctx, "-I", h.name, strconv.Itoa(len(h.above)+1))
 	}
 	return h.insertNftables()
 }
@@ -119,7 +138,7 @@ func (h hook) deleteRules(ctx context.Context) error {
 	var errs []error
 	for _, r := range h.ours {
 		if h.legacy != "" {
-			errs = append(errs, h.changeLegacy(ctx, "-D"))
+			errs = append(errs, h.changeLegacy(ctx, "-D", h.name))
 		} else {
 			errs = append(errs, h.deleteNftables(r))
 		}
