@@ -16,6 +16,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/ingress"
 	"skein.dev/skein/internal/host/firewall"
 	"skein.dev/skein/network"
 	"skein.dev/skein/network/lb"
@@ -29,6 +30,9 @@ type hostFirewall struct {
 	node     *node
 	status   atomic.Pointer[firewall.Status] // the last that was reported
 	reported chan struct{}                   // capacity 1
+	// ingressBound says that the last attempt to open a port for Ingresses has succeeded. They count
+	// as open during an attempt too, when they may be another program's.
+	ingressBound atomic.Bool
 }
 
 func newHostFirewall(n *node) *hostFirewall {
@@ -60,7 +64,7 @@ func (f *hostFirewall) describeCluster() firewall.Cluster {
 	for _, p := range n.feed.Peers() {
 		c.Members = append(c.Members, p.Addresses...)
 	}
-	if n.ingress != nil {
+	if n.ingress != nil && f.ingressBound.Load() {
 		for _, port := range n.ingress.OpenPorts() {
 			c.Public = append(c.Public, lb.Port{Protocol: lb.TCP, Number: port})
 		}
@@ -137,7 +141,11 @@ func (f *hostFirewall) writeCondition(ctx context.Context) error {
 // listenForIngress opens a TCP port for Ingresses or Gateways, and has the firewall follow at once.
 func (f *hostFirewall) listenForIngress(ctx context.Context, port int) (net.Listener, error) {
 	defer f.Wake()
-	return (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", port))
+	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", port))
+	if port == ingress.HTTPPort || port == ingress.HTTPSPort {
+		f.ingressBound.Store(err == nil)
+	}
+	return l, err
 }
 
 // observedBackend tells the firewall of the Services that the proxy writes.
