@@ -71,7 +71,7 @@ func TestVMStockJoinThroughFirewalls(t *testing.T) {
 		for m in guest1 guest2; do
 			skein run $m --image skein.dev/examples/busybox:1 --overrides $(on $m) --command -- httpd -f -p 80 -h /etc; skein expose pod $m --port 80
 		done
-		try skein exec guest1 -- wget -T 10 -qO- http://guest2/hostname; try skein exec guest2 -- wget -T 10 -qO- http://guest1/hostname
+		try skein exec guest1 -- timeout 10 wget -qO- http://guest2/hostname; try skein exec guest2 -- timeout 10 wget -qO- http://guest1/hostname
 		` + isHealthy + "skein status")
 }
 

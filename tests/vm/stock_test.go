@@ -12,7 +12,7 @@ import (
 const saver = `{apiVersion: v1, kind: Pod, metadata: {name: saver}, spec: {volumes: [{name: notes, hostPath: {path: /srv}}],
   containers: [{name: saver, image: "skein.dev/examples/busybox:1", volumeMounts: [{name: notes, mountPath: /notes}],
     lifecycle: {preStop: {exec: {command: [touch, /notes/prestop]}}},
-    command: [sh, -c, "trap 'sleep 5; wget -T 5 -qO /notes/term ` + outsideURL + `; exit' TERM; while sleep 1; do :; done"]}]}}`
+    command: [sh, -c, "trap 'sleep 5; timeout 5 wget -qO /notes/term ` + outsideURL + `; exit' TERM; while sleep 1; do :; done"]}]}}`
 
 func TestVMStockServer(t *testing.T) {
 	m := bootServer(t, vm.Spec{Memory: 1024, Files: vm.Files{"/saver.yaml": {Text: saver}}})

@@ -29,7 +29,7 @@ func TestVMStockWithAResolverOnPort53(t *testing.T) {
 		"/etc/systemd/resolved.conf.d/stub.conf": {Text: "[Resolve]\nDNSStubListener=no\nDNS=10.77.0.1\n"},
 		"/etc/dnsmasq.d/home.conf":               {Text: "no-resolv\naddress=/printer.home.example/" + vm.Gateway + "\n"},
 	}})
-	const resolves = "try skein exec client -- wget -T 10 -qO- http://printer.home.example:8000"
+	const resolves = "try skein exec client -- timeout 10 wget -qO- http://printer.home.example:8000"
 	m.Run("ss -Hlun | grep -F 0.0.0.0:53")
 	m.up()
 	m.checkTraffic()
@@ -154,8 +154,8 @@ lxc.net.0.ipv4.gateway = 10.0.3.1
 	})
 	m.Run(`lxc-start -n box; try lxc-attach -n box -- systemctl enable --quiet skein; lxc-attach -n box -- cat /proc/self/uid_map | grep 100000`)
 	m.Run(inside + `skein check; skein up --detach; skein image import '/images/*.tar'; skein apply -f /hello
-		skein rollout status deployment/hello --timeout 10m; try skein exec client -- wget -T 10 -qO- http://hello
-		try skein exec client -- wget -T 10 -qO- ` + outsideURL + `; ` + isHealthy)
+		skein rollout status deployment/hello --timeout 10m; try skein exec client -- timeout 10 wget -qO- http://hello
+		try skein exec client -- timeout 10 wget -qO- ` + outsideURL + `; ` + isHealthy)
 }
 
 func TestVMStockWithSELinuxEnforcing(t *testing.T) {

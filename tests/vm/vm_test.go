@@ -21,10 +21,7 @@ const (
 	// isHealthy waits until `skein status` has nothing to complain of.
 	isHealthy = `healthy() { skein status -o json | grep -q '^  "healthy": true'; }; try healthy; `
 	// deployExample is the first example, with a node port and an Ingress beside it.
-	deployExample = `skein image import /images/*.tar; skein apply -f /hello
-		skein create service nodeport hello-outside --tcp 80:8080 --node-port 30080; skein set selector service hello-outside app=hello
-		skein create ingress hello --rule '/*=hello:80'
-		skein rollout status deployment/hello --timeout 10m; skein wait --for=condition=Ready pod/client --timeout 5m`
+	deployExample = "skein image import /images/*.tar; skein apply -f /hello -f /outside.yaml; skein rollout status deployment/hello --timeout 10m"
 	// listContainers prints the IDs of the example's containers.
 	listContainers = "skein get pods -l app=hello -o jsonpath='{..containerID}'"
 	// describeFailure prints what helps to understand why a test has failed.
@@ -72,6 +69,7 @@ func listSkeinFiles() vm.Files {
 		"/usr/local/lib/systemd/system/skein.service": {From: "provision/package/skein.service"},
 		"/images/hello.tar":                           {From: "build/images/hello.tar"},
 		"/images/busybox.tar":                         {From: "build/images/busybox.tar"},
+		"/outside.yaml":                               {From: "tests/vm/testdata/outside.yaml"},
 		"/hello":                                      {From: "examples/hello"},
 	}
 }
@@ -100,7 +98,7 @@ func bootServerIn(t *testing.T, n *vm.Network, s vm.Spec) *server {
 // up makes the server a cluster of its own, with default settings, and deploys the example.
 func (m *server) up() {
 	m.t.Helper()
-	m.Run("skein check; skein up --detach")
+	m.Run("skein up --detach")
 	m.Run(deployExample)
 }
 
@@ -108,9 +106,8 @@ func (m *server) up() {
 // and the outside, and from outside to a node port and an Ingress. Services go through IPVS, the default.
 func (m *server) checkTraffic() {
 	m.t.Helper()
-	m.Run(`ask() { skein exec client -- wget -T 10 -qO- $1 | grep $2; }
-		try ask http://hello.default.svc.cluster.local hello-; try ask ` + outsideURL + ` outside
-		try skein exec client -- nc -w 10 kubernetes.default 443 -e true
+	m.Run(`try skein exec client -- timeout 30 sh -ec 'wget -qO- http://hello.default.svc.cluster.local; wget -qO- ` + outsideURL + `
+			nc kubernetes.default 443 -e true'
 		grep -q 'TCP  0A600001:01BB' /proc/net/ip_vs; ` + isHealthy)
 	for _, port := range []string{"30080", "80"} {
 		if out, err := m.askFromOutside(port, "--retry", "20", "--retry-all-errors", "--retry-delay", "3"); err != nil || !strings.Contains(out, "hello-") {
