@@ -75,8 +75,8 @@ test: build images engines ## all tests, with the race detector; those that run 
 	$(GOTEST) -race -timeout 40m -count 1 -p 1 $(ALONE)
 
 test-vm: RUN ?= TestVM
-test-vm: build images ## one peer on Debian's cloud kernel, in QEMU: cgroup v2, IPVS, volumes (RUN=TestVMVolumes for these alone)
-	$(GO) test -timeout 80m -tags vm -run $(RUN) -v ./tests/vm
+test-vm: build images ## stock Debian servers in QEMU: firewalls, Docker, power cuts, IPVS, volumes [RUN=TestVMStockServer]
+	$(GO) test -vet=off -count 1 -timeout 6h -tags vm -run $(RUN) -v ./tests/vm
 
 sim: ## SEEDS=500 histories of simulated meshes under faults
 	SKEIN_SIM_SEEDS=$(or $(SEEDS),500) $(GOTEST) -timeout 8h ./tests/sim -run TestHistories
