@@ -27,7 +27,9 @@ func Check(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	version, err := exec.CommandContext(ctx, path, "-V").Output()
+	cmd := exec.CommandContext(ctx, path, "-V")
+	cmd.Env = append(cmd.Environ(), "LC_ALL=C") // it translates the line with its version
+	version, err := cmd.Output()
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && (!exited || ctx.Err() != nil) {
 		return fmt.Errorf("run %s: %w", path, err)
 	}

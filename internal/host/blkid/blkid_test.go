@@ -29,3 +29,19 @@ func TestOnlyTheBlkidOfUtilLinuxIsTrusted(t *testing.T) {
 		}
 	}
 }
+
+func TestBlkidIsTrustedInEveryLanguage(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	t.Setenv("LC_ALL", "de_DE.UTF-8")
+	const script = `#!/bin/sh
+if [ "$LC_ALL" = C ]; then word=from; else word=aus; fi
+echo "blkid $word util-linux 2.38.1 (libblkid 2.38.1, 04-Aug-2022)"
+`
+	if err := os.WriteFile(filepath.Join(dir, "blkid"), []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := blkid.Check(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
