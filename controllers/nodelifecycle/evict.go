@@ -116,12 +116,18 @@ func bindingTime(pod *corev1.Pod) time.Time {
 // withTimeAdded returns the node's taints with the time each NoExecute taint was
 // added. kubectl does not write that time: then it is the time at which this
 // controller first saw the taint.
+//
+// A taint that follows from the Ready condition counts from the node's return at the earliest. It
+// may be from before a shutdown of the whole cluster, and the kubelet needs time to report again.
 func (c *Controller) withTimeAdded(node *corev1.Node, now time.Time) []corev1.Taint {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	seen, taints := map[string]time.Time{}, slices.Clone(node.Spec.Taints)
 	for i := range taints {
 		t := &taints[i]
+		if back := c.presentSince[node.Name]; isConditionTaint(t.Key) && t.TimeAdded != nil && back.After(t.TimeAdded.Time) {
+			t.TimeAdded = &metav1.Time{Time: back}
+		}
 		if t.Effect != corev1.TaintEffectNoExecute || t.TimeAdded != nil {
 			continue
 		}
@@ -137,6 +143,17 @@ func (c *Controller) withTimeAdded(node *corev1.Node, now time.Time) []corev1.Ta
 		c.taintsFirstSeen[node.Name] = seen
 	}
 	return taints
+}
+
+// notePresence records since when the node's machine has been there without a break.
+func (c *Controller) notePresence(node string, health Health, now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if health == Lost {
+		delete(c.presentSince, node)
+	} else if _, known := c.presentSince[node]; !known {
+		c.presentSince[node] = now
+	}
 }
 
 // toleratesTaint reports whether the pod tolerates the taint, and for how many

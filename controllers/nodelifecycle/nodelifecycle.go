@@ -68,6 +68,7 @@ type Controller struct {
 	leaseRenewals   map[string]renewal
 	reports         map[string]report
 	taintsFirstSeen map[string]map[string]time.Time // by node and taint key, for taints without a time
+	presentSince    map[string]time.Time            // by node: since when this controller knows it as not lost
 	massLoss        bool
 	losses          map[string]loss
 }
@@ -119,7 +120,7 @@ func (c *Controller) resetState() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.leaseRenewals, c.reports, c.taintsFirstSeen, c.massLoss = map[string]renewal{}, map[string]report{}, map[string]map[string]time.Time{}, false
-	c.losses = map[string]loss{}
+	c.losses, c.presentSince = map[string]loss{}, map[string]time.Time{}
 	c.expectations.Reset()
 }
 
@@ -204,6 +205,7 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	}
 	now, peers := time.Now(), c.members.Peers()
 	health, seen, after := c.checkHealth(node, peers, now)
+	c.notePresence(node.Name, health, now)
 	if health != Reachable && c.kit.ReplicaVerified != nil && !c.kit.ReplicaVerified() {
 		return time.Second, nil
 	}
@@ -243,6 +245,7 @@ func (c *Controller) forgetNode(node string) {
 	delete(c.leaseRenewals, node)
 	delete(c.reports, node)
 	delete(c.taintsFirstSeen, node)
+	delete(c.presentSince, node)
 	delete(c.losses, node)
 }
 
