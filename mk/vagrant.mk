@@ -15,6 +15,6 @@ test-vagrant: build images ## run the Vagrantfile with libvirt and emulated gues
 	$(GO) test -vet=off -count 1 -timeout 3h -tags vagrant -exec '$(CURDIR)/tests/vagrant/sandbox.sh $(CURDIR)/build/vagrant' -v ./tests/vagrant
 	rm -rf build/vagrant
 
-test-provisioning: images ## run the Ansible playbook and the cloud-init recipe on emulated guests [RELEASE=DIRECTORY]
+test-provisioning: ## run the Ansible playbook and the cloud-init recipe on emulated guests [RELEASE=DIRECTORY]
 	@./provision/deps.sh ansible
 	RELEASE=$(RELEASE) $(GO) test -vet=off -count 1 -timeout 3h -tags vm -v ./tests/provisioning

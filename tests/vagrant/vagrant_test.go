@@ -99,7 +99,7 @@ func startClient(s shell, machine string) {
 // awaitAnswers waits until a series of requests to the Service's name has no failure and reaches every pod
 // that is Ready, of which one at least is on another machine than the client.
 func awaitAnswers(s shell, machine string) {
-	s.await(fmt.Sprintf(`skein exec client-%[1]s -- sh -ec 'for i in $(seq 15); do wget -T 30 -qO- http://hello.default.svc.cluster.local; done' >answers
+	s.await(fmt.Sprintf(`skein exec client-%[1]s -- sh -ec 'for i in $(seq 15); do timeout 60 wget -qO- http://hello.default.svc.cluster.local; done' >answers
 		sort answers | uniq -c
 		skein get pods -l app=hello --no-headers -o 'custom-columns=:metadata.name,:spec.nodeName,:status.conditions[?(@.type=="Ready")].status' | grep -w True | tee ready
 		grep -qvw %[1]s ready
