@@ -69,7 +69,7 @@ func findPeerKubeconfig() (string, error) { return "", nil }
 func checkOwnMembership() error { return nil }
 
 func suggestCluster() string {
-	return "`skein kubeconfig` on a peer prints a kubeconfig: save it as .kube/config in your home directory, or name it in KUBECONFIG"
+	return "run \"skein kubeconfig\" on a peer, and save the output as .kube/config in your home directory or name the file in KUBECONFIG"
 }
 
 // hideToken leaves the token on the command line: no command of the client that takes one runs for long.

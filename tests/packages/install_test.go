@@ -104,6 +104,6 @@ func TestOpenRCStartsAndStopsThePeer(t *testing.T) {
 	m.run("tar -xf *.airgap.tar; skein image import skein/images/busybox*.tar >image; skein run sleeper --image $(head -n 1 image) -- sh -c 'trap exit TERM; sleep 98765 & wait'")
 	const podRuns = "grep -qsa '^sleep.98765' /proc/*/cmdline"
 	m.await(podRuns)
-	m.run("RC_GOINGDOWN=YES rc-service skein stop")
+	m.run("openrc shutdown")
 	m.await(isStopped + " && ! " + podRuns)
 }
