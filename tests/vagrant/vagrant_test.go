@@ -38,8 +38,8 @@ func refuseWithoutBinary(s shell) {
 
 func bringUpThree(s shell) {
 	s.run("cp ../bin/skein bin; skein --version; vagrant up")
-	s.run(`vagrant ssh skein1 -c "sudo skein get nodes"`)
-	s.run(`vagrant ssh skein2 --no-tty -c "sudo skein kubeconfig" >"$KUBECONFIG"; skein config use-context skein2`)
+	s.await(`vagrant ssh skein1 -c "sudo skein get nodes"`)
+	s.await(`vagrant ssh skein2 --no-tty -c "sudo skein kubeconfig" >"$KUBECONFIG"; skein config use-context skein2`)
 	awaitHealthy(s, 3)
 	s.run("skein token list")
 }
