@@ -265,7 +265,7 @@ func preferStableAddress(_, _ string, c syscall.RawConn) error {
 }
 
 func findSource(d *net.Dialer, to netip.Addr) (netip.Addr, bool) {
-	conn, err := d.Dial("udp", netip.AddrPortFrom(to, link.DefaultPort).String()) //nolint:noctx // it sends nothing and does not wait
+	conn, err := d.Dial("udp", netip.AddrPortFrom(to, link.DefaultPort).String()) // it sends nothing and does not wait
 	if err != nil {
 		return netip.Addr{}, false // there is no way
 	}

@@ -96,7 +96,7 @@ func newSANKeeper(p *peer) *sanKeeper {
 // followSetting renews the API's certificate whenever the setting changes, until ctx ends.
 func (k *sanKeeper) followSetting(ctx context.Context) error {
 	if k.waitForReplica(ctx) != nil {
-		return nil //nolint:nilerr // ctx has ended
+		return nil // ctx has ended
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup

@@ -89,7 +89,7 @@ func tryServiceRules() error {
 	if err != nil {
 		return err
 	}
-	ctx := context.Background() // nothing here waits
+	ctx := context.Background() //nolint:forbidigo // nothing here waits
 	err = table.Apply(ctx, lb.Change{Set: []lb.Service{{
 		Front:    lb.Front{Addr: netip.MustParseAddr("10.96.0.1"), Protocol: lb.TCP, Port: 443},
 		Backends: []netip.AddrPort{netip.MustParseAddrPort("10.244.0.2:443")}, Affinity: time.Hour,

@@ -91,7 +91,7 @@ func TestVMPowerCuts(t *testing.T) {
 	serve(t, m.network, 5000, newRegistry(t, "three", "four"))
 
 	t.Log("the disk loses what was written to it and not flushed")
-	m.Run(`fill() { yes $1 | dd of=/block bs=4k count=1 iflag=fullblock status=none $2; }
+	m.Run(`fill() { yes $1 | dd of=/block bs=4k count=1 iflag=fullblock status=none ${2:-}; }
 		fill old; sync; fsfreeze --freeze /; fsfreeze --unfreeze /; fill new 'conv=notrunc oflag=direct'; dd if=/block iflag=direct bs=4k status=none | grep -m 1 new`)
 	m.CutPower()
 	m.PowerOn()

@@ -23,7 +23,7 @@ func TestVMStockServer(t *testing.T) {
 	runSteps(m, []step{
 		// Three pods, each with a group of its own and one for its container.
 		{"limits are in cgroup v2", `systemctl daemon-reload
-			[ $(find /sys/fs/cgroup -name memory.max | xargs grep -lx 33554432 | grep -c kubepods/burstable) = 6 ]`},
+			[ $(find /sys/fs/cgroup -name memory.max -print0 | xargs -0 grep -lx 33554432 | grep -c kubepods/burstable) = 6 ]`},
 		{"AppArmor confines pods, whose processes can signal each other", `skein exec client -- cat /proc/1/attr/current | grep 'cri-containerd.apparmor.d (enforce)'
 			skein exec client -- sh -c 'sleep 100 & kill $!'`},
 		{"a small machine tracks as many connections as with kube-proxy", "[ $(sysctl -n net.netfilter.nf_conntrack_max) -ge 131072 ]"},

@@ -218,7 +218,7 @@ func TestChangesOfTheHostAreNoticed(t *testing.T) {
 			t.Fatal(err)
 		}
 		runScript(t, change)
-		if err := watch.run(ctx, cancel); err != nil || ctx.Err() != context.Canceled { //nolint:errorlint // the context's own error
+		if err := watch.run(ctx, cancel); err != nil || ctx.Err() != context.Canceled {
 			t.Errorf("%s was not noticed: %v", change, err)
 		}
 		cancel()

@@ -172,7 +172,7 @@ func (p *Probe) Run(ctx context.Context) error {
 			signal(p.changed)
 		}
 		if p.waitForRound(ctx, tracker.Pause()) != nil {
-			return nil //nolint:nilerr // ctx has ended
+			return nil // ctx has ended
 		}
 	}
 }
