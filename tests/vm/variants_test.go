@@ -122,6 +122,7 @@ func TestVMStockInAnUnprivilegedLXCContainer(t *testing.T) {
 		setup = `apt-get install -qy --no-install-recommends lxc lxcfs uidmap dnsmasq-base iptables mmdebstrap gpg; mkdir -p /var/lib/lxc/box
 			mmdebstrap --mode=root --variant=apt --include=systemd-sysv,dbus,iproute2,curl bookworm ` + root + ` /etc/apt/sources.list
 			echo box >` + root + `/etc/hostname; echo nameserver 10.0.3.1 >` + root + `/etc/resolv.conf
+			echo 127.0.0.1 localhost >` + root + `/etc/hosts
 			echo root:100000:65536 | tee -a /etc/subuid >>/etc/subgid`
 		config = `lxc.include = /usr/share/lxc/config/common.conf
 lxc.include = /usr/share/lxc/config/userns.conf
