@@ -84,7 +84,7 @@ sim: ## SEEDS=500 histories of simulated meshes under faults
 chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED=n has the same ones again
 	$(AS_BUILT) $(GO) run ./tests/chaos -minutes $(or $(MINUTES),30) $(if $(SEED),-seed $(SEED))
 
-# On two cores they take some five hours; docs/conformance.md has the last run of each.
+# On two cores they take many hours; docs/conformance.md has the result of each.
 PARTS ?= test-vm clients ecosystem gateway clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
 	conformance-dra chaos browser browser-large test-packages test-vagrant test-provisioning nightly-tests
 
