@@ -85,13 +85,14 @@ chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED
 	$(AS_BUILT) $(GO) run ./tests/chaos -minutes $(or $(MINUTES),30) $(if $(SEED),-seed $(SEED))
 
 # On two cores they take many hours; docs/conformance.md has the result of each.
-PARTS ?= test-vm clients ecosystem gateway clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
+PARTS ?= test-vm docs-test oracle clients ecosystem gateway clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
 	conformance-dra chaos browser browser-large test-packages test-vagrant test-provisioning nightly-tests
 
 nightly: ## what is too long for CI: run it before a release; a part that fails stops no other [PARTS=...]
 	$(MAKE) -k $(PARTS)
 
 nightly-tests: build images ## the Go tests that are too long for CI
+	$(MAKE) oracle ORACLE_CASES=1 && $(GOTEST) -count 1 ./apiserver/bootstrap # our roles against upstream's, whose source the oracle brings
 	NIGHTLY=1 $(GOTEST) -run TestLargeMesh ./gossip
 	NIGHTLY=1 $(GOTEST) -timeout 10m -count 1 -run TestAHumanWhoIsWrong ./tests/e2e # it shows that the test of fencing would see two writers
 	$(AS_BUILT) $(GO) run ./tests/chaos -unfenced # and so would chaos
