@@ -64,12 +64,12 @@ down: ## take the mesh of `make up` away
 	@bin/skein lab down
 
 # Packages whose tests run containers or a whole mesh: one at a time, alone.
-ALONE = ./engine ./kubelet/real ./lab ./tests/e2e
+ALONE = ./engine ./kubelet/real ./lab ./tests/compat ./tests/e2e
 # Lint vets; go test would do so again, with all that we depend on: minutes.
 GOTEST = $(GO) test -vet=off
 
 test: build images engines ## all tests, with the race detector; those that run containers or a mesh last, one at a time
-	$(GOTEST) -race -timeout 40m $$($(GO) list ./... | grep -vE '/(engine|kubelet/real|lab|tests/e2e)$$')
+	$(GOTEST) -race -timeout 40m $$($(GO) list ./... | grep -vE '/(engine|kubelet/real|lab|tests/compat|tests/e2e)$$')
 	$(AS_BUILT) $(GOTEST) ./gossip # all its seeds; few of them run under the race detector
 	$(AS_BUILT) $(GOTEST) ./tests/sim -run TestHistories # likewise
 	$(GOTEST) -race -timeout 40m -count 1 -p 1 $(ALONE)
@@ -86,7 +86,7 @@ chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED
 
 # On two cores they take many hours; docs/conformance.md has the result of each.
 PARTS ?= test-vm docs-test oracle clients ecosystem gateway clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
-	conformance-dra chaos browser browser-large test-packages test-vagrant test-provisioning nightly-tests
+	conformance-dra chaos browser browser-large test-packages test-upgrade test-vagrant test-provisioning nightly-tests
 
 nightly: ## what is too long for CI: run it before a release; a part that fails stops no other [PARTS=...]
 	$(MAKE) -k $(PARTS)
