@@ -103,9 +103,14 @@ await_ready() {
 	done
 }
 
+# A machine that has left its cluster, or was removed, keeps its peer.json.
+is_peer() {
+	[[ -e $data/peer.json && ! -e $data/gone.json ]]
+}
+
 # start VERB ARGS...: makes this machine a peer, or starts the peer that it is.
 start() {
-	if [[ -e $data/peer.json ]]; then
+	if is_peer; then
 		if $replaced; then
 			"$program" check
 			"$program" stop
@@ -114,7 +119,7 @@ start() {
 		return
 	fi
 	"$program" "$@" --detach ${SKEIN_ADDRESS:+--address "$SKEIN_ADDRESS"} && return
-	[[ -e $data/peer.json ]] || exit 1
+	is_peer || exit 1
 	await_ready
 }
 

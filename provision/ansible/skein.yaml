@@ -14,7 +14,8 @@
     skein_arch: "{{ {'x86_64': 'amd64', 'aarch64': 'arm64'}[skein_host.arch] }}"
     skein_host: "{{ skein_look.stdout | from_json }}"
     skein_options: "{{ ['--detach'] + (['--address', skein_address] if skein_address is defined else []) + skein_flags | default([]) }}"
-    skein_peer_file: /var/lib/skein/peer.json
+    # A machine that has left its cluster, or was removed, keeps its peer.json.
+    skein_is_peer: test -e /var/lib/skein/peer.json -a ! -e /var/lib/skein/gone.json
 
   tasks:
     - name: Look at the host
@@ -24,7 +25,7 @@
         binary=/usr/bin/skein
         [ $package != tar.gz ] || binary=/usr/local/bin/skein
         [ ! -e $binary ] || installed=$(sha256sum $binary | cut -c1-64)
-        [ ! -e {{ skein_peer_file }} ] || peer=true
+        if {{ skein_is_peer }}; then peer=true; fi
         printf '{"arch": "%s", "package": "%s", "binary": "%s", "installed": "%s", "peer": %s}' $(uname -m) $package $binary "$installed" $peer
       register: skein_look
       changed_when: false
@@ -60,21 +61,19 @@
     - name: Create or join the cluster
       when: not skein_host.peer and not ansible_check_mode
       vars:
-        skein_peers: "{{ skein_others.results | selectattr('stat', 'defined') | selectattr('stat.exists') | map(attribute='item') | list }}"
-        skein_unreachable: "{{ skein_others.results | rejectattr('stat', 'defined') | map(attribute='item') | list }}"
+        skein_peers: "{{ skein_others.results | selectattr('rc', 'defined') | selectattr('rc', 'eq', 0) | map(attribute='item') | list }}"
+        skein_unreachable: "{{ skein_others.results | rejectattr('rc', 'defined') | map(attribute='item') | list }}"
         skein_sponsor: "{{ hostvars[skein_peers[0]] }}"
       block:
         # The whole group is asked, also with --limit, so that no second cluster is created.
         - name: Look for peers among the other hosts
-          ansible.builtin.stat:
-            path: "{{ skein_peer_file }}"
-            get_checksum: false
-            get_mime: false
-            get_attributes: false
+          ansible.builtin.command: "{{ skein_is_peer }}"
           loop: "{{ groups['skein'] | reject('eq', inventory_hostname) | list }}"
           delegate_to: "{{ item }}"
           ignore_unreachable: true
           register: skein_others
+          changed_when: false
+          failed_when: skein_others.rc | default(0) > 1 or skein_others.module_stderr is defined
 
         - name: Refuse to create a cluster while there may be one
           ansible.builtin.fail:

@@ -62,8 +62,9 @@ module Skein
 
     private
 
+    # A machine that has left its cluster, or was removed, keeps its peer.json.
     def peer?(machine)
-      machine.communicate.test("test -e /var/lib/skein/peer.json", sudo: true)
+      machine.communicate.test("test -e /var/lib/skein/peer.json -a ! -e /var/lib/skein/gone.json", sudo: true)
     end
 
     # Returns a peer to join through, or nil if there is certainly no cluster yet.
