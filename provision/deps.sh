@@ -106,9 +106,9 @@ fi
 packages=(ca-certificates)
 foreign=()
 if [[ ${1:-} == vm ]]; then
-	packages+=(qemu-system-x86 qemu-system-arm qemu-utils qemu-user-static mmdebstrap openssh-client e2fsprogs nbdkit)
+	packages+=(qemu-system-x86 qemu-system-arm qemu-utils qemu-user-static mmdebstrap openssh-client e2fsprogs nbdkit libfaketime)
 elif [[ ${1:-} == vagrant ]]; then # libvirt without its system service: the test starts its own
-	packages+=(qemu-system-x86 qemu-utils mmdebstrap openssh-client e2fsprogs dnsmasq-base
+	packages+=(qemu-system-x86 qemu-utils mmdebstrap openssh-client e2fsprogs dnsmasq-base libfaketime
 		vagrant vagrant-libvirt libvirt-daemon libvirt-daemon-driver-qemu libvirt-clients)
 elif [[ ${1:-} == ansible ]]; then
 	packages+=(ansible-core)

@@ -73,7 +73,7 @@ func findRelease(t *testing.T) string {
 
 func boot(t *testing.T, n *vm.Network, userData string) *vm.Machine {
 	t.Helper()
-	m := n.Boot(t, vm.Spec{RealTime: true, UserData: userData})
+	m := n.Boot(t, vm.Spec{SharedClock: true, UserData: userData})
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := m.Try("set +e; skein status --logs; tail -n 30 /var/log/cloud-init-output.log")

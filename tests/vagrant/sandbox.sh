@@ -55,6 +55,8 @@ auth_unix_rw = "none"
 keepalive_interval = -1
 log_outputs = "3:file:$SANDBOX/libvirtd.log"
 CONF
+printf '#!/bin/sh\nexec %q %d qemu-system-x86_64 "$@"\n' "$(realpath "$(dirname "$0")/../vm/slowclock.sh")" "$EPOCHSECONDS" |
+	install -m 0755 /dev/stdin /usr/local/bin/slow-qemu
 libvirtd --daemon
 
 # Vagrant reads this file before the project's.
@@ -67,6 +69,7 @@ Vagrant.configure("2") do |config|
   config.ssh.connect_timeout = 120
   config.vm.provider :libvirt do |libvirt|
     libvirt.driver = "qemu"
+    libvirt.emulator_path = "/usr/local/bin/slow-qemu"
     libvirt.cpu_mode = "custom"
     libvirt.cpu_model = "Nehalem"
     libvirt.graphics_type = "none"

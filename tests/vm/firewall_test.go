@@ -53,8 +53,8 @@ func TestVMStockWithFirewalld(t *testing.T) {
 // The first machine has ufw and the second firewalld. The administrator runs what Skein prints, and no more.
 func TestVMStockJoinThroughFirewalls(t *testing.T) {
 	n, system := newNetwork(t), withPackages("ufw")
-	first := bootServerIn(t, n, vm.Spec{System: system, RealTime: true})
-	second := bootServerIn(t, n, vm.Spec{System: withPackages("firewalld"), RealTime: true})
+	first := bootServerIn(t, n, vm.Spec{System: system, SharedClock: true})
+	second := bootServerIn(t, n, vm.Spec{System: withPackages("firewalld"), SharedClock: true})
 	first.Run(enableUFW + "; skein up --detach")
 	token, err := first.Try("skein token create --quiet 2>/dev/null")
 	if err != nil {

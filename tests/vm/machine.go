@@ -25,10 +25,10 @@ type Spec struct {
 	Kernel   string // more arguments of the kernel
 	// VolatileCache has the disk lose what the guest has not flushed when the power is cut.
 	VolatileCache bool
-	// RealTime gives the guest this machine's clock, which guests of one cluster must share. Otherwise its
-	// clock counts a nanosecond for each instruction while it works: to itself it is a machine of ordinary
-	// speed however slow the emulator is, and nothing in it times out for that.
-	RealTime bool
+	// SharedClock gives the guest its network's clock, which runs at a quarter of the speed of this machine's.
+	// Guests of one cluster need it. Otherwise a guest's clock counts a nanosecond for each instruction while
+	// it works: to itself it is a machine of ordinary speed however slow the emulator is.
+	SharedClock bool
 }
 
 // Machine is a guest. Its methods fail the test when they fail, and it ends with the test.

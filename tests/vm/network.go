@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netns"
 
@@ -23,12 +24,13 @@ const Gateway = "10.77.0.254"
 type Network struct {
 	namespace string
 	machines  int
+	epoch     time.Time // when the guests' shared clock agreed with this machine's
 }
 
 // NewNetwork makes a network without guests.
 func NewNetwork(tb testing.TB) *Network {
 	tb.Helper()
-	n := &Network{namespace: "skein-vm-" + rand.Text()[:8]}
+	n := &Network{namespace: "skein-vm-" + rand.Text()[:8], epoch: time.Now()}
 	Shell(tb, `ip netns add $1; ip -n $1 link set lo up; ip -n $1 link add lan up address 52:54:00:77:00:fe type bridge
 		ip -n $1 addr add $2/24 dev lan`, n.namespace, Gateway)
 	tb.Cleanup(func() { Shell(tb, "ip netns del $1", n.namespace) })

@@ -31,10 +31,10 @@ func (m *Machine) describeQEMU() []string {
 		"-netdev", "tap,id=lan,script=no,downscript=no,ifname="+m.tap, "-device", "virtio-net-pci,netdev=lan,romfile=,mac="+m.mac,
 		"-kernel", filepath.Join(m.system, "vmlinuz"), "-initrd", filepath.Join(m.system, "initrd.img"),
 		"-append", fmt.Sprintf("root=/dev/vda ro console=%s %s %s", console, KernelArguments, m.Kernel))
-	if !m.RealTime {
-		args = append(args, "-icount", "shift=0")
+	if m.SharedClock {
+		return append([]string{Shell(m.tb, "realpath tests/vm/slowclock.sh"), fmt.Sprint(m.network.epoch.Unix())}, args...)
 	}
-	return args
+	return append(args, "-icount", "shift=0")
 }
 
 // describeCache returns the command that is a disk with a volatile cache. nbdkit writes a block to the
