@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"sync/atomic"
 	"syscall"
@@ -67,6 +68,9 @@ func openFiles(dir string, id member.ServerID, log *slog.Logger) (*Storage, erro
 	if err != nil {
 		return nil, err
 	}
+	if err := removeSnapshotParts(dir); err != nil { // the log's lock keeps out whoever might be writing one
+		log.Warn("cannot remove snapshots that were cut off", "err", err)
+	}
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, newRaftLogger(log))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open snapshots in %s: %w", dir, err), db.Close())
@@ -79,6 +83,21 @@ func openFiles(dir string, id member.ServerID, log *slog.Logger) (*Storage, erro
 		Logs: logs, Stable: db, Snapshots: snaps,
 		Close: func() error { return errors.Join(logs.close(), db.Close()) },
 	}, nil
+}
+
+// removeSnapshotParts removes the snapshots whose writing was cut off. Raft only passes over them.
+func removeSnapshotParts(dir string) error {
+	dir = filepath.Join(dir, snapshotsDir)
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		if filepath.Ext(e.Name()) == ".tmp" {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+		}
+	}
+	return err
 }
 
 // disk is raft's log and votes, on a [Storage]. It counts what is written, and

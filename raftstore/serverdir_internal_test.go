@@ -71,3 +71,19 @@ func TestCreateCanBeCutOffAnywhere(t *testing.T) {
 		}
 	}
 }
+
+func TestSnapshotsThatWereCutOffAreRemovedAtTheStart(t *testing.T) {
+	dir := t.TempDir()
+	part, whole := filepath.Join(dir, snapshotsDir, "2-451-1.tmp"), filepath.Join(dir, snapshotsDir, "2-450-1")
+	if err := errors.Join(Create(dir, "a"), os.MkdirAll(part, 0o700), os.MkdirAll(whole, 0o700), os.WriteFile(filepath.Join(part, "state.bin"), nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	files, err := openFiles(dir, "a", slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	left, err := filepath.Glob(filepath.Join(dir, snapshotsDir, "*"))
+	if err = errors.Join(err, files.Close()); err != nil || len(left) != 1 || left[0] != whole {
+		t.Errorf("got %v, %v; want %s alone", left, err, whole)
+	}
+}
