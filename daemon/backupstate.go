@@ -14,7 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"skein.dev/skein/api/store"
-	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/stored"
 	"skein.dev/skein/backup/fields"
 	"skein.dev/skein/raftstore"
@@ -29,11 +28,11 @@ func (b *Backup) ReadState(ctx context.Context, state io.Reader) (*BackupState, 
 	if err != nil {
 		return nil, fmt.Errorf("read the state of the backup: %w", err)
 	}
-	var keys []apiserver.SealingKey
-	for _, k := range b.Keys.Sealing {
-		keys = append(keys, apiserver.SealingKey{ID: k.ID, Key: k.Key})
+	keyring, err := b.Keys.Keyring()
+	if err != nil {
+		return nil, fmt.Errorf("read the keys of the backup: %w", err)
 	}
-	objects, err := stored.New(ctx, view, keys)
+	objects, err := stored.New(ctx, view, sealingKeys(keyring))
 	return &BackupState{objects}, err
 }
 
@@ -47,7 +46,7 @@ func (s *BackupState) Find(ctx context.Context, r schema.GroupResource, namespac
 	return nil, fmt.Errorf("the backup has no %s %s", r, name)
 }
 
-// FindAll returns all objects in a namespace; an error for each that cannot be read.
+// FindAll returns the objects in a namespace that can be read, and joins an error for each other one.
 func (s *BackupState) FindAll(ctx context.Context, namespace string) (all []*unstructured.Unstructured, err error) {
 	var errs []error
 	for k, e := range s.objects.Keys() {

@@ -115,6 +115,8 @@ func (s *State) Decode(ctx context.Context, e *store.KeyValue) (*unstructured.Un
 	switch {
 	case bytes.HasPrefix(data, []byte("k8s:enc:")):
 		return nil, fmt.Errorf("read %s: %w", e.Key, errEncrypted)
+	case bytes.HasPrefix(data, []byte("skein:seal:")): // the sealer takes what none of its keys has sealed for plain
+		return nil, fmt.Errorf("read %s: no key of the backup opens it", e.Key)
 	case bytes.HasPrefix(data, []byte("{")):
 		if err := out.UnmarshalJSON(data); err != nil {
 			return nil, fmt.Errorf("decode %s: %w", e.Key, err)
