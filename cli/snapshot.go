@@ -110,12 +110,15 @@ func newSnapshotSave(c Config) *cobra.Command {
 		Use:   "save FILE",
 		Short: "Write a backup of the cluster as it is now",
 		Long: "save writes all objects and keys of the cluster to a file, sealed for a key; - is the standard output. The cluster " +
-			"works on meanwhile. The data in volumes are not in it, nor are images.",
+			"works on meanwhile. The data in volumes are not in it, nor are images. It replaces an older backup, and no other file.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			to, err := key.findRecipient()
 			if err != nil {
 				return err
+			}
+			if err := checkReplaceable(args[0], &key); err != nil {
+				return hint.Add(err, "name a new file, or - for the standard output")
 			}
 			cfg, err := c.clientConfig()
 			if err != nil {
@@ -216,9 +219,10 @@ func newSnapshotShow(c Config) *cobra.Command {
 			if info.Bytes, err = io.Copy(io.Discard, state); err != nil {
 				return fmt.Errorf("the backup %s is damaged: %w", args[0], err)
 			}
-			return out.writeResult(c.Streams.Out, info, func(w io.Writer) {
+			return writeEscaped(c.Streams.Out, &out, info, func(w io.Writer) {
 				_, _ = fmt.Fprintf(w, "CLUSTER\tCREATED\tVERSION\tPEERS\tSIZE\t\n%.8s\t%s\t%s\t%s\t%s\t\n",
-					info.Cluster, info.Created.Format(time.RFC3339), info.Version, strings.Join(info.Peers, ","), units.HumanSize(float64(info.Bytes)))
+					escapeControls(info.Cluster), info.Created.Format(time.RFC3339), escapeControls(info.Version),
+					escapeControls(strings.Join(info.Peers, ",")), units.HumanSize(float64(info.Bytes)))
 			})
 		},
 	}

@@ -4,9 +4,7 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"io"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -45,7 +43,7 @@ func newSnapshotDiff(c Config) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return out.writeResult(c.Streams.Out, changes, func(w io.Writer) { printDifferences(w, changes) })
+			return writeEscaped(c.Streams.Out, &out, changes, func(w io.Writer) { printDifferences(w, changes) })
 		},
 	}
 	cmd.Flags().StringSliceVar(&which.Kinds, "kind", nil, "compare only these kinds, such as deploy,secret")
@@ -74,8 +72,9 @@ func (c Config) readFromBackup(ctx context.Context, f *undoFlags, t *undoTarget)
 	if err != nil || !t.whole {
 		return []*unstructured.Unstructured{one}, err
 	}
-	all, err := state.FindAll(ctx, t.name)
-	return append(all, one), err
+	var all []*unstructured.Unstructured
+	all, t.unreadable = state.FindAll(ctx, t.name)
+	return append(all, one), nil
 }
 
 // fetchState reads the objects of the cluster as it is now.
@@ -100,12 +99,10 @@ func printDifferences(w io.Writer, all []daemon.Difference) {
 		if d.Namespace != "" {
 			in = " in " + d.Namespace
 		}
-		_, _ = fmt.Fprintf(w, "%s %s/%s%s\n", d.Change, d.Resource, d.Name, in)
-		for _, f := range d.Fields {
-			_, _ = fmt.Fprintf(w, "    %s\n", strings.ReplaceAll(f.String(), "\n", "\n    "))
-		}
+		printEscaped(w, "%s %s/%s%s", d.Change, d.Resource, d.Name, in)
+		printFields(w, d.Fields)
 		if d.Unreadable != "" {
-			_, _ = fmt.Fprintf(w, "    %s\n", d.Unreadable)
+			printEscaped(w, "    %s", d.Unreadable)
 		}
 	}
 }

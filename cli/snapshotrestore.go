@@ -51,7 +51,7 @@ func (c Config) restoreCluster(ctx context.Context, p *peerFlags, path string, k
 	if err != nil {
 		return err
 	}
-	c.stepPrinter()(fmt.Sprintf("restoring the cluster of %s as it was at %s", strings.Join(b.Peers, ", "), b.Created.Format(time.RFC3339)))
+	c.stepPrinter()(fmt.Sprintf("restoring the cluster of %s as it was at %s", escapeControls(strings.Join(b.Peers, ", ")), b.Created.Format(time.RFC3339)))
 	if err := daemon.CreateFrom(ctx, p.config, (*daemon.Backup)(b), state, time.Now()); err != nil {
 		return err
 	}

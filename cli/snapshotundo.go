@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -37,7 +36,8 @@ func newSnapshotUndo(c Config) *cobra.Command {
 		Use:   "undo KIND/NAME",
 		Short: "Bring one object back as it was, or a namespace with all that was in it",
 		Long: "undo brings an object back as it was, through the API and with your rights: --to takes what it was some minutes ago from the " +
-			"mesh itself, which knows the last five minutes; --from takes it out of a backup. It says what it will do, and asks. Of a " +
+			"mesh itself, which knows the last five minutes; --from takes it out of a backup; with neither it takes back the " +
+			"last change or the deletion. It says what it will do, and asks. Of a " +
 			"namespace it brings back everything that is gone or was changed, and leaves alone what was created since. What others make, as " +
 			"a Deployment its pods, they make anew.",
 		Args: cobra.ExactArgs(1),
@@ -45,10 +45,10 @@ func newSnapshotUndo(c Config) *cobra.Command {
 			if err := f.out.checkFormat(); err != nil {
 				return err
 			}
-			if (f.to == "") == (f.from == "") {
-				return hint.Add(errors.New("want --to TIME or --from BACKUP"), "the mesh itself knows the last five minutes: --to 3m")
+			if f.to != "" && f.from != "" {
+				return errors.New("want --to TIME or --from BACKUP, not both")
 			}
-			return c.undoChanges(cmd.Context(), &f, args[0])
+			return escapeError(c.undoChanges(cmd.Context(), &f, args[0]))
 		},
 	}
 	fs := cmd.Flags()
@@ -69,6 +69,7 @@ type undoTarget struct {
 	resource        schema.GroupResource
 	namespace, name string // of a namespace only the name
 	whole           bool   // it is a namespace, with all that is in it
+	unreadable      error  // joins one for each object of the namespace that the backup does not give up
 }
 
 func (c Config) undoChanges(ctx context.Context, f *undoFlags, argument string) error {
@@ -93,19 +94,26 @@ func (c Config) undoChanges(ctx context.Context, f *undoFlags, argument string) 
 	if f.out.format == "" {
 		printSteps(c.Streams.Out, steps)
 	}
+	var unreadable []error
+	if joined, ok := t.unreadable.(interface{ Unwrap() []error }); ok { //nolint:errorlint // its own parts
+		unreadable = joined.Unwrap()
+	}
+	for _, err := range unreadable {
+		printEscaped(c.Streams.ErrOut, "left out: %v", err)
+	}
 	if todo > 0 && !f.yes && !f.dryRun {
 		if err := c.confirmChange(fmt.Sprintf("Do this to %d objects?", todo)); err != nil {
 			return err
 		}
 	}
-	failed := c.carryOut(ctx, t.Undoer, steps, f)
+	failed := len(unreadable) + c.carryOut(ctx, t.Undoer, steps, f)
 	if f.out.format != "" {
-		if err := f.out.writeResult(c.Streams.Out, steps, nil); err != nil {
+		if err := writeEscaped(c.Streams.Out, &f.out, steps, nil); err != nil {
 			return err
 		}
 	}
 	if failed > 0 {
-		return fmt.Errorf("%d of %d objects are not as they were", failed, todo)
+		return fmt.Errorf("%d of %d objects are not as they were", failed, len(steps)+len(unreadable))
 	}
 	return nil
 }
@@ -153,8 +161,8 @@ func (c Config) findUndoTarget(argument string) (*undoTarget, error) {
 	return t, nil
 }
 
-// readFromHistory returns the same as the mesh still knows them.
-func (c Config) readFromHistory(ctx context.Context, when string, t *undoTarget) ([]*unstructured.Unstructured, error) {
+// askRevision returns the revision of a past time: a duration before now, or a time in RFC 3339.
+func (c Config) askRevision(ctx context.Context, when string) (string, error) {
 	query := map[string]string{"at": when}
 	if _, err := time.ParseDuration(when); err == nil { // by the mesh's clock, not by this machine's
 		query = map[string]string{"ago": when}
@@ -164,10 +172,42 @@ func (c Config) readFromHistory(ctx context.Context, when string, t *undoTarget)
 		verb: "GET", path: undo.PastRevisionPath, query: query,
 		what: "--to " + when, hint: "it knows at most the last five minutes: try a shorter time, such as --to 1m; what is older is in a backup: --from BACKUP --key-file KEY",
 	}, &then)
+	return then.ResourceVersion, err
+}
+
+// findLastChange returns the revision before the last change of the target.
+func (c Config) findLastChange(ctx context.Context, t *undoTarget) (string, error) {
+	oldest, err := c.askRevision(ctx, "0s")
+	if err != nil {
+		return "", err
+	}
+	// The mesh may be younger than five minutes, or have forgotten sooner. The search stays some
+	// seconds short of them: the oldest revision must still be there when it is read.
+	for known, unknown := time.Duration(0), 295*time.Second; unknown-known > 100*time.Millisecond; {
+		ago := (known + unknown) / 2
+		if revision, err := c.askRevision(ctx, ago.String()); err == nil && revision != "0" { // to a list, 0 means any
+			oldest, known = revision, ago
+		} else {
+			unknown = ago
+		}
+	}
+	return t.FindLastChange(ctx, t.kind, t.namespace, t.name, oldest)
+}
+
+// readFromHistory returns the object, or the namespace and all in it, as the mesh still knows
+// them: at a time, or without one before the last change.
+func (c Config) readFromHistory(ctx context.Context, when string, t *undoTarget) ([]*unstructured.Unstructured, error) {
+	var revision string
+	var err error
+	if when == "" {
+		revision, err = c.findLastChange(ctx, t)
+	} else {
+		revision, err = c.askRevision(ctx, when)
+	}
 	if err != nil {
 		return nil, err
 	}
-	one, err := t.Find(ctx, t.kind, t.namespace, t.name, then.ResourceVersion)
+	one, err := t.Find(ctx, t.kind, t.namespace, t.name, revision)
 	if err != nil || !t.whole {
 		return []*unstructured.Unstructured{one}, err
 	}
@@ -175,7 +215,7 @@ func (c Config) readFromHistory(ctx context.Context, when string, t *undoTarget)
 	if err != nil {
 		return nil, err
 	}
-	all, forbidden, err := t.FindAll(ctx, resources, t.name, then.ResourceVersion)
+	all, forbidden, err := t.FindAll(ctx, resources, t.name, revision)
 	if len(forbidden) > 0 {
 		_, _ = fmt.Fprintf(c.Streams.ErrOut, "left out, because you may not list them: %s\n", strings.Join(forbidden, ", "))
 	}
@@ -236,55 +276,23 @@ func (c Config) carryOut(ctx context.Context, u *undo.Undoer, steps []*undo.Step
 		if s.Kind == "Namespace" && s.Action == undo.Create && f.dryRun {
 			missing[s.Name] = true
 		}
-		if s.Action != undo.Create && s.Action != undo.Change || missing[s.Namespace] {
+		if s.Action == undo.Skip || s.Action == undo.Nothing || missing[s.Namespace] {
 			continue
 		}
-		told := len(s.Notes)
+		told := slices.Clone(s.Notes)
 		err := u.Do(ctx, s, f.dryRun)
 		if err != nil {
 			s.Error = err.Error()
 			failed++
-			c.printError(err)
+			c.printError(escapeError(err))
 			continue
 		}
 		done := map[undo.Action]string{undo.Create: "created", undo.Change: "changed back", undo.Nothing: "is as it was"}[s.Action]
 		if f.dryRun {
 			done = "would be " + done
 		}
-		_, _ = fmt.Fprintf(c.Streams.ErrOut, "%s %s\n", s, done)
-		for _, note := range s.Notes[min(told, len(s.Notes)):] {
-			_, _ = fmt.Fprintf(c.Streams.ErrOut, "    %s\n", note)
-		}
+		printEscaped(c.Streams.ErrOut, "%s %s", s, done)
+		printNotes(c.Streams.ErrOut, slices.DeleteFunc(slices.Clone(s.Notes), func(note string) bool { return slices.Contains(told, note) }))
 	}
 	return failed
-}
-
-// printSteps says what will be done. What is left out is counted by its reason.
-func printSteps(w io.Writer, steps []*undo.Step) {
-	skipped := map[string]int{}
-	asBefore := 0
-	for _, s := range steps {
-		switch s.Action {
-		case undo.Skip:
-			skipped[s.Notes[0]]++
-			continue
-		case undo.Nothing:
-			asBefore++
-			continue
-		case undo.Create, undo.Change:
-		}
-		_, _ = fmt.Fprintf(w, "%s %s\n", s.Action, s)
-		for _, f := range s.Fields {
-			_, _ = fmt.Fprintf(w, "    %s\n", strings.ReplaceAll(f.String(), "\n", "\n    "))
-		}
-		for _, note := range s.Notes {
-			_, _ = fmt.Fprintf(w, "    %s\n", note)
-		}
-	}
-	if asBefore > 0 {
-		_, _ = fmt.Fprintf(w, "%d are as they were\n", asBefore)
-	}
-	for _, why := range slices.Sorted(maps.Keys(skipped)) {
-		_, _ = fmt.Fprintf(w, "%d left out: %s\n", skipped[why], why)
-	}
 }

@@ -3,115 +3,37 @@ package undo
 import (
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/backup/fields"
 )
 
-// creationOrder has the kinds that others need, in the order in which they are created. All
-// other kinds come between them and the last ones.
-func creationOrder() (first, last []string) {
-	first = []string{
-		"CustomResourceDefinition", "Namespace", "PriorityClass", "StorageClass", "ResourceQuota", "LimitRange", "NetworkPolicy", "ServiceAccount",
-		"Secret", "ConfigMap", "PersistentVolume", "PersistentVolumeClaim", "ClusterRole", "ClusterRoleBinding", "Role", "RoleBinding", "Service",
-	}
-	last = []string{
-		"Pod", "ReplicationController", "ReplicaSet", "DaemonSet", "Deployment", "StatefulSet", "Job", "CronJob", "HorizontalPodAutoscaler",
-		"Ingress", "APIService", "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration",
-	}
-	return first, last
+// isCore reports whether o is of that kind of the core group. Custom resources use its names, too.
+func isCore(o *unstructured.Unstructured, kind string) bool {
+	return o.GetKind() == kind && o.GetAPIVersion() == "v1"
 }
 
-// sortForCreation sorts objects so that each comes after what it needs, its owners included.
-func sortForCreation(all []*unstructured.Unstructured) {
-	first, last := creationOrder()
-	rank := func(o *unstructured.Unstructured) int {
-		if i := slices.Index(first, o.GetKind()); i >= 0 {
-			return i - len(first)
-		}
-		return slices.Index(last, o.GetKind()) + 1
-	}
-	depth := func(o *unstructured.Unstructured) (n int) {
-		for next := o; next != nil && n < len(all); n++ {
-			next = findOwner(next, all)
-		}
-		return n
-	}
-	slices.SortStableFunc(all, func(a, b *unstructured.Unstructured) int {
-		if d := depth(a) - depth(b); d != 0 {
-			return d
-		}
-		if r := rank(a) - rank(b); r != 0 {
-			return r
-		}
-		return strings.Compare(a.GetName(), b.GetName())
-	})
+// isCustom reports whether o is of none of Kubernetes' or the mesh's own groups.
+func isCustom(o *unstructured.Unstructured) bool {
+	group := o.GroupVersionKind().Group
+	return strings.Contains(group, ".") && !strings.HasSuffix(group, ".k8s.io") && group != v1alpha1.SchemeGroupVersion.Group
 }
 
-// findOwner returns the first owner of o that is among all, nil if there is none.
-func findOwner(o *unstructured.Unstructured, all []*unstructured.Unstructured) *unstructured.Unstructured {
-	for _, r := range o.GetOwnerReferences() {
-		if i := slices.IndexFunc(all, func(a *unstructured.Unstructured) bool { return a.GetUID() == r.UID }); i >= 0 {
-			return all[i]
-		}
-	}
-	return nil
+func readString(o *unstructured.Unstructured, path ...string) string {
+	text, _, _ := unstructured.NestedString(o.Object, path...)
+	return text
 }
 
-// findReasonToSkip returns why an object is not brought back, "" if it is. With whole all are the
-// objects of a namespace.
-func findReasonToSkip(o *unstructured.Unstructured, all []*unstructured.Unstructured, whole bool) string {
-	if o.GetDeletionTimestamp() != nil {
-		return "it was being deleted then"
-	}
-	if !whole {
-		return ""
-	}
-	if c := metav1.GetControllerOf(o); c != nil && findOwner(o, all) != nil {
-		return fmt.Sprintf("%s %s makes it anew", c.Kind, c.Name)
-	}
-	switch o.GetKind() {
-	case "Event", "Lease", "ControllerRevision":
-		return "it is of that time"
-	case "Endpoints":
-		if slices.ContainsFunc(all, func(s *unstructured.Unstructured) bool {
-			selector, _, _ := unstructured.NestedMap(s.Object, "spec", "selector")
-			return s.GetKind() == "Service" && s.GetName() == o.GetName() && len(selector) > 0
-		}) {
-			return "Service " + o.GetName() + " makes it anew"
-		}
-	case "ConfigMap":
-		if o.GetName() == "kube-root-ca.crt" {
-			return "every namespace gets it"
-		}
-	case "Job":
-		if hasCondition(o, "Complete") || hasCondition(o, "Failed") {
-			return "it had ended, and would run again"
-		}
-	case "Pod":
-		if phase, _, _ := unstructured.NestedString(o.Object, "status", "phase"); phase == string(corev1.PodSucceeded) || phase == string(corev1.PodFailed) {
-			return "it had ended, and would run again"
-		}
-	}
-	return ""
-}
-
-func hasCondition(o *unstructured.Unstructured, kind string) bool {
-	conditions, _, _ := unstructured.NestedSlice(o.Object, "status", "conditions")
-	return slices.ContainsFunc(conditions, func(c any) bool {
-		m, _ := c.(map[string]any)
-		return m["type"] == kind && m["status"] == "True"
-	})
-}
-
-// dropServerSet removes what the API server sets by itself.
+// dropServerSet removes what the API server sets by itself. The status of a custom resource may be
+// a field as any other; where it is not, the API server ignores it.
 func dropServerSet(o *unstructured.Unstructured) {
-	delete(o.Object, "status")
+	if !isCustom(o) {
+		delete(o.Object, "status")
+	}
 	for _, name := range fields.ServerSet() {
 		unstructured.RemoveNestedField(o.Object, "metadata", name)
 	}
@@ -121,14 +43,16 @@ func dropServerSet(o *unstructured.Unstructured) {
 // otherwise.
 func prepareNew(o *unstructured.Unstructured) (notes []string) {
 	dropServerSet(o)
+	if status, _ := o.Object["status"].(map[string]any); len(status) > 0 {
+		notes = append(notes, "a status that its controller writes does not come back")
+	}
 	switch o.GetKind() {
 	case "Pod":
 		unstructured.RemoveNestedField(o.Object, "spec", "nodeName")
 	case "PersistentVolume":
-		unstructured.RemoveNestedField(o.Object, "spec", "claimRef", "uid")
-		unstructured.RemoveNestedField(o.Object, "spec", "claimRef", "resourceVersion")
+		notes = prepareVolume(o, nil)
 	case "PersistentVolumeClaim":
-		dropAnnotations(o, "pv.kubernetes.io/bind-completed", "pv.kubernetes.io/bound-by-controller")
+		dropAnnotations(o, bindCompleted, boundByController)
 	case "Job":
 		if manual, _, _ := unstructured.NestedBool(o.Object, "spec", "manualSelector"); !manual {
 			unstructured.RemoveNestedField(o.Object, "spec", "selector")
@@ -156,32 +80,28 @@ func dropAnnotations(o *unstructured.Unstructured, names ...string) {
 	o.SetAnnotations(annotations)
 }
 
-// dropAssigned removes the addresses and ports that a Service had got from the cluster.
-func dropAssigned(o *unstructured.Unstructured) {
-	for _, name := range []string{"clusterIP", "clusterIPs", "healthCheckNodePort"} {
-		unstructured.RemoveNestedField(o.Object, "spec", name)
-	}
-	ports, _, _ := unstructured.NestedSlice(o.Object, "spec", "ports")
-	for _, p := range ports {
-		if m, ok := p.(map[string]any); ok {
-			delete(m, "nodePort")
-		}
-	}
-	_ = unstructured.SetNestedSlice(o.Object, ports, "spec", "ports") // fails only where spec is no map
-}
-
-// prepareChange makes of an object as it was one that replaces live. What the cluster has given
-// live by itself, because it is another object of the same name, stays.
-func prepareChange(o, live *unstructured.Unstructured) {
+// prepareChange makes of an object as it was one that replaces live, and returns what will be
+// otherwise. What the cluster has given live by itself, because it is another object of the same
+// name, stays.
+func prepareChange(o, live *unstructured.Unstructured) (notes []string) {
 	dropServerSet(o)
 	o.SetUID(live.GetUID())
 	o.SetResourceVersion(live.GetResourceVersion())
 	given := [][]string{{"metadata", "annotations", fields.DeploymentRevision}}
 	switch o.GetKind() {
 	case "Service":
+		if was, is := readString(o, "spec", "clusterIP"), readString(live, "spec", "clusterIP"); was != is && was != "" && is != "" {
+			notes = append(notes, fmt.Sprintf("it keeps the address %s: for %s delete it, then undo it again", is, was))
+		}
 		given = append(given, []string{"spec", "clusterIP"}, []string{"spec", "clusterIPs"}, []string{"spec", "healthCheckNodePort"})
 	case "PersistentVolumeClaim":
-		given = append(given, []string{"spec", "volumeName"})
+		given = append(given, prepareClaim(o)...)
+	case "PersistentVolume":
+		notes = prepareVolume(o, live)
+		given = append(given, []string{"spec", "claimRef"}, []string{"spec", "capacity"}, []string{"metadata", "finalizers"},
+			[]string{"metadata", "annotations", gracePeriod}, []string{"metadata", "annotations", deleteAfter})
+	case "StatefulSet":
+		notes = prepareScaleDown(o, live)
 	case "Job":
 		given = append(given, []string{"spec", "selector"}, []string{"spec", "template", "metadata", "labels"})
 	case "Pod":
@@ -192,4 +112,5 @@ func prepareChange(o, live *unstructured.Unstructured) {
 			_ = unstructured.SetNestedField(o.Object, v, at...) // both have the same kind
 		}
 	}
+	return notes
 }

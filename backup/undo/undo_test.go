@@ -200,7 +200,7 @@ func TestWhatTheClusterHadGivenIsGivenAnew(t *testing.T) {
 	if _, err := c.client.CoreV1().Services("default").Create(ctx, service("thief", s.Spec.ClusterIP), metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	c.expect(c.undo(false, web), "create service/web in default; its address or node port belongs to another Service now: it gets new ones")
+	c.expect(c.undo(false, web), "create service/web in default; its address "+s.Spec.ClusterIP+" belongs to another Service now: it gets a new one")
 
 	j, err := c.client.BatchV1().Jobs("default").Create(ctx, &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "once"}, Spec: batchv1.JobSpec{Template: pods(nil)}}, metav1.CreateOptions{})
 	job := c.keep(j, err, batchv1.SchemeGroupVersion.WithKind("Job"))

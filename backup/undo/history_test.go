@@ -1,0 +1,35 @@
+package undo_test
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestTheStateBeforeTheLastChangeIsFound(t *testing.T) {
+	c := newCluster(t)
+	o := c.create(`{apiVersion: v1, kind: ConfigMap, metadata: {namespace: default, name: settings}, data: {a: "1"}}`)
+	undoLast := func() []string {
+		t.Helper()
+		revision, err := c.FindLastChange(t.Context(), o.GroupVersionKind(), "default", "settings", o.GetResourceVersion())
+		if err != nil {
+			return []string{err.Error()}
+		}
+		old, err := c.Find(t.Context(), o.GroupVersionKind(), "default", "settings", revision)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c.undo(false, old)
+	}
+	c.expect(undoLast(), "the mesh remembers no change of ConfigMap settings")
+	c.patch(o, `{"data":{"a":"2"}}`)
+	c.patch(o, `{"data":{"a":"3"}}`)
+	c.expect(undoLast(), `change configmap/settings in default; data.a: "3" -> "2"`)
+	c.remove(o)
+	c.expect(append(undoLast(), c.read(o, "data.a")), "create configmap/settings in default", "2")
+
+	namespace := c.create(`{apiVersion: v1, kind: Namespace, metadata: {name: shop}}`)
+	_, err := c.FindLastChange(t.Context(), namespace.GroupVersionKind(), "", "shop", o.GetResourceVersion())
+	if err == nil || !strings.Contains(err.Error(), "is not deleted") {
+		t.Errorf("of a namespace that is there: %v", err)
+	}
+}
