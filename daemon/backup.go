@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/apiserver/registry"
@@ -105,7 +106,7 @@ const restoringFile = "restoring"
 
 // CreateFrom makes the data directory of the first peer of a cluster that goes on with the
 // state and the keys of a backup. c must be complete; its cluster-wide settings are replaced
-// by the backup's. It starts nothing, and leaves nothing behind when it fails.
+// by the backup's. It starts nothing, and when it fails it removes what it has made, and nothing else.
 //
 // The old peers are no part of the new cluster: those that still run go on as they were, and
 // may join anew after a reset. So it has no virtual address but c.VIP: at the old one, clients of the
@@ -113,6 +114,12 @@ const restoringFile = "restoring"
 func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now time.Time) (err error) {
 	if err := checkUnused(c.DataDir); err != nil {
 		return err
+	}
+	unfinished := filepath.Join(c.DataDir, restoringFile)
+	if _, err := os.Stat(unfinished); err != nil { // else the store is that of a call that was cut off
+		if err := checkNoStore(c.DataDir); err != nil {
+			return err
+		}
 	}
 	s, err := decodeSettings(b.Keys.Settings)
 	if err != nil {
@@ -128,21 +135,15 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 	if err := makePrivate(c.DataDir); err != nil {
 		return err
 	}
-	unfinished := filepath.Join(c.DataDir, restoringFile)
-	remove := func() error {
-		return errors.Join(os.RemoveAll(string(c.keyringDir())), os.RemoveAll(filepath.Join(c.DataDir, raftDir)), os.RemoveAll(unfinished))
-	}
-	if _, err := os.Stat(unfinished); err == nil { // a call that was cut off
-		if err := remove(); err != nil {
-			return fmt.Errorf("remove what an earlier attempt left: %w", err)
-		}
+	if err := setRemainsAside(c.DataDir); err != nil {
+		return err
 	}
 	if err := atomicfile.WriteSynced(unfinished, nil, 0o600); err != nil {
 		return fmt.Errorf("begin to restore: %w", err)
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, remove())
+			err = errors.Join(err, removeUnfinished(c.DataDir))
 		}
 	}()
 	keyring, err := b.Keys.Keyring()
@@ -153,14 +154,12 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 	if err := c.keyringDir().Create(keyring); err != nil {
 		return err
 	}
-	r, err := c.issueFirstPeer(keyring, now)
-	if err != nil {
+	id := newServerID()
+	if err := restoreStore(c, id, keyring.Cluster.Incarnation, state); err != nil {
 		return err
 	}
-	if err := restoreStore(c, r, keyring.Cluster.Incarnation, state); err != nil {
-		return err
-	}
-	if err := r.createFiles(c); err != nil {
+	// Only now: a damaged backup must not cost the kubeconfig that was there.
+	if err := c.writeFirstPeer(keyring, id, now); err != nil {
 		return err
 	}
 	if err := atomicfile.Remove(unfinished); err != nil {
@@ -171,12 +170,12 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 
 // restoreStore makes the peer's store of the state of a backup, without what is the old
 // machines' own: their records, pod ranges and Nodes, and the addresses that they answer for.
-func restoreStore(c Config, r *record, incarnation string, state io.Reader) error {
+func restoreStore(c Config, id member.ServerID, incarnation string, state io.Reader) error {
 	dir := filepath.Join(c.DataDir, raftDir)
-	if err := raftstore.Create(dir, r.ServerID); err != nil {
+	if err := raftstore.Create(dir, id); err != nil {
 		return err
 	}
-	_, err := raftstore.Restore(raftstore.Config{Dir: dir, ServerID: r.ServerID, Name: r.Name}, incarnation, state,
+	_, err := raftstore.Restore(raftstore.Config{Dir: dir, ServerID: id, Name: member.Name(c.Name)}, incarnation, state,
 		podCIDRKeys, knownPeerKeys, rotationPeerKeys, announce.OwnerKeys, setting.Key(setting.VIP),
 		registry.StorePrefix(v1alpha1.SchemeGroupVersion.WithResource("peers").GroupResource()),
 		registry.StorePrefix(schema.GroupResource{Resource: "nodes"}),

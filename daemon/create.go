@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"strconv"
 	"time"
@@ -14,17 +13,18 @@ import (
 	"github.com/google/uuid"
 
 	"skein.dev/skein/api/atomicfile"
-	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
-	"skein.dev/skein/raftstore"
 )
 
 // Create makes the data directory of a new cluster's first peer: its keyring,
 // certificates and administrator's kubeconfig. c must be complete. It starts
-// nothing, and leaves nothing behind when it fails.
+// nothing, and when it fails it removes what it has made, and nothing else.
 func Create(ctx context.Context, c Config, now time.Time) (err error) {
 	if err := checkUnused(c.DataDir); err != nil {
+		return err
+	}
+	if err := checkNoStore(c.DataDir); err != nil {
 		return err
 	}
 	if err := c.checkVIPFlag(); err != nil {
@@ -36,12 +36,12 @@ func Create(ctx context.Context, c Config, now time.Time) (err error) {
 	if err := makePrivate(c.DataDir); err != nil {
 		return err
 	}
-	if err := c.removeUnfinished(); err != nil {
+	if err := setRemainsAside(c.DataDir); err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, c.removeUnfinished())
+			err = errors.Join(err, removeUnfinished(c.DataDir))
 		}
 	}()
 	keyring, err := identity.NewKeyring(now)
@@ -51,49 +51,30 @@ func Create(ctx context.Context, c Config, now time.Time) (err error) {
 	if err := c.keyringDir().Create(keyring); err != nil {
 		return err
 	}
-	r, err := c.issueFirstPeer(keyring, now)
-	if err != nil {
-		return err
-	}
-	return r.createFiles(c)
+	return c.writeFirstPeer(keyring, newServerID(), now)
 }
 
-// issueFirstPeer returns the record of a cluster's first peer, and writes its certificates
-// and the administrator's kubeconfig. The keyring must be there.
-func (c Config) issueFirstPeer(keyring *identity.Keyring, now time.Time) (*record, error) {
+// writeFirstPeer writes the certificates, the administrator's kubeconfig and the record of a
+// cluster's first peer. The keyring must be there.
+func (c Config) writeFirstPeer(keyring *identity.Keyring, id member.ServerID, now time.Time) error {
 	r := &record{
-		Name: member.Name(c.Name), ServerID: newServerID(), First: true,
+		Name: member.Name(c.Name), ServerID: id, First: true,
 		Settings: c.sharedSettings(), SANs: c.TLSSANs,
 	}
 	if !c.APIOnly() {
 		var err error
 		if r.PodCIDRs, err = nthPodCIDRs(r.Settings.ClusterCIDRs, 0); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	certs, _, err := c.keyringDir().Ensure(keyring, r.describeMachine(c), now)
 	if err != nil {
-		return nil, err
-	}
-	return r, writeKubeconfig(c, keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin])
-}
-
-// removeUnfinished removes what a call of [Create] has made that was cut off. It fails if
-// there are data of a cluster, whose record alone is missing.
-func (c Config) removeUnfinished() error {
-	data := filepath.Join(c.DataDir, raftDir)
-	used, err := raftstore.HasRun(data)
-	if err != nil {
 		return err
 	}
-	if used {
-		return hint.Add(fmt.Errorf("%s holds the data of a cluster, but %s is missing", c.DataDir, recordFile),
-			"put that back to go on with the cluster, or remove the directory to give it up")
+	if err := writeKubeconfig(c, keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin]); err != nil {
+		return err
 	}
-	if err := errors.Join(os.RemoveAll(string(c.keyringDir())), os.RemoveAll(data)); err != nil {
-		return fmt.Errorf("remove what an earlier attempt has made: %w", err)
-	}
-	return nil
+	return r.createFiles(c)
 }
 
 func newServerID() member.ServerID { return member.ServerID(uuid.NewString()) }

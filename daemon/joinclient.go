@@ -42,6 +42,9 @@ func Join(ctx context.Context, c Config, in Invitation, now time.Time) error {
 	if err := checkUnused(c.DataDir); err != nil {
 		return err
 	}
+	if err := checkNoStore(c.DataDir); err != nil {
+		return err
+	}
 	t, err := identity.ParseToken(in.Token)
 	if err != nil {
 		return err
@@ -91,6 +94,11 @@ func (j *joiner) join(ctx context.Context, now time.Time) (err error) {
 	r := &record{Name: req.Name, ServerID: req.ServerID}
 	if err := j.checkBeforehand(ctx, req); err != nil {
 		return err
+	}
+	if !attempt.resumed { // from here on, all keys in the directory are this attempt's
+		if err := setRemainsAside(j.DataDir); err != nil {
+			return err
+		}
 	}
 	if err := attempt.writeOnce(); err != nil {
 		return err

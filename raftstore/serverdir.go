@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
@@ -108,6 +109,36 @@ func Create(dir string, id member.ServerID) error {
 	if err := os.RemoveAll(next); err != nil {
 		return fmt.Errorf("put new server in place: %w", err)
 	}
+	return nil
+}
+
+// SetAside moves the data of the server in dir, if there are any, into a folder "lost", as
+// [Create] does.
+func SetAside(dir string) error {
+	if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err := moveFilesAside(dir); err != nil {
+		return fmt.Errorf("set old data aside: %w", err)
+	}
+	return nil
+}
+
+// Discard removes the server in dir. What was set aside there stays.
+func Discard(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		if !strings.HasPrefix(e.Name(), lostDir) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("remove the new server: %w", err)
+	}
+	_ = syscall.Rmdir(dir) // stays if it holds more, or is a mount or a link
 	return nil
 }
 
