@@ -28,7 +28,7 @@ func (n *node) makePolicies(ctx context.Context, newKits func() *kits) error {
 		n.unenforced = policy.NewUnenforced(kit, kernel)
 		kernel = n.unenforced
 	}
-	n.policies, err = policy.New(policy.Config{Kit: kit, Kernel: kernel})
+	n.policies, err = policy.New(policy.Config{Kit: kit, Kernel: kernel, Report: n.troubles.reporterFor("policy-rules")})
 	return err
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
@@ -40,11 +41,13 @@ type Kernel interface {
 	Clean(ctx context.Context) error
 }
 
-// Config configures an Enforcer; both fields are required.
+// Config configures an Enforcer; Kit and Kernel are required.
 type Config struct {
 	// Kit acts for this machine; its Peer is the name of the Node.
 	Kit    component.Kit
 	Kernel Kernel
+	// Report is told why the rules cannot be written, and nil once they are.
+	Report func(error)
 }
 
 // Enforcer keeps the kernel's rules as the cluster's policies want them.
@@ -197,8 +200,10 @@ func (e *Enforcer) Clean(ctx context.Context) error {
 // loop is the state of a running Enforcer. Only the goroutine of Run uses it.
 type loop struct {
 	*Enforcer
-	index     *render.Index // nil while there are no policies
-	unwritten bool          // the kernel may have other rules than the index
+	index     *render.Index                        // nil while there are no policies
+	unwritten bool                                 // the kernel may have other rules than the index
+	succeeded bool                                 // the last write did
+	told      map[*networkingv1.NetworkPolicy]bool // that they are too large
 	gone      closedAddresses
 	// announced are pods whose addresses are not in the API yet, as the kubelet has them.
 	announced map[types.NamespacedName]*corev1.Pod
@@ -236,12 +241,15 @@ func (l *loop) writeRules(ctx context.Context) error {
 	var rules filter.Ruleset
 	if l.index != nil {
 		rules = l.index.Rules()
+		l.reportExcesses(l.index.Excesses())
 		l.gone.extendRules(rules, l.index, time.Now())
 	} else {
 		l.gone = closedAddresses{}
 	}
 	l.closing.Store(len(l.gone.closed) > 0)
-	if err := l.cfg.Kernel.Apply(ctx, rules); err != nil {
+	err := l.cfg.Kernel.Apply(ctx, rules)
+	l.reportWrite(err)
+	if err != nil {
 		return fmt.Errorf("write the rules of network policies: %w", err)
 	}
 	l.unwritten = false

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes/fake"
+	"k8s.io/client-go/tools/events"
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/network/filter"
@@ -80,16 +81,21 @@ type machine struct {
 	kernel   *kernel
 	client   *fake.Clientset
 	verified atomic.Bool
+	events   *events.FakeRecorder
+	failing  atomic.Bool // as it has reported
 }
 
 // startMachine runs an Enforcer in a bubble until the test ends.
 func startMachine(t *testing.T, objects ...runtime.Object) *machine {
 	t.Helper()
-	m := &machine{kernel: &kernel{}, client: fake.NewClientset(objects...)}
+	m := &machine{kernel: &kernel{}, client: fake.NewClientset(objects...), events: events.NewFakeRecorder(8)}
 	m.verified.Store(true)
 	factory := informers.NewSharedInformerFactory(m.client, 0)
 	var err error
-	m.Enforcer, err = policy.New(policy.Config{Kit: component.Kit{Peer: "n1", Informers: factory, ReplicaVerified: m.verified.Load}, Kernel: m.kernel})
+	m.Enforcer, err = policy.New(policy.Config{
+		Kit: component.Kit{Peer: "n1", Informers: factory, Recorder: m.events, ReplicaVerified: m.verified.Load}, Kernel: m.kernel,
+		Report: func(err error) { m.failing.Store(err != nil) },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,8 +146,14 @@ func TestAPodWaitsForItsRulesBeforeItRuns(t *testing.T) {
 		if err := m.Isolate(t.Context(), newPod("db", "10.0.0.8")); err == nil {
 			t.Error("a pod starts without its rules")
 		}
+		if !m.failing.Load() {
+			t.Error("a write that fails is not reported")
+		}
 		m.kernel.failWith(nil)
 		time.Sleep(time.Minute)
+		if m.failing.Load() {
+			t.Error("the failure stays after a write has succeeded")
+		}
 		if got := m.kernel.isolated(); !slices.Equal(got, []string{"10.0.0.8"}) {
 			t.Errorf("once the kernel takes rules again, isolated are %v", got)
 		}

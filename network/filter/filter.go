@@ -18,7 +18,7 @@ import (
 type Ruleset struct {
 	// Pods are the pods of this machine that are isolated, by address.
 	Pods map[netip.Addr]Isolation
-	// Sets are the groups of addresses that the rules name.
+	// Sets are the groups of addresses and of ports that the rules name.
 	Sets map[string]*Set
 }
 
@@ -45,9 +45,11 @@ type Rule struct {
 	Protocol lb.Protocol
 	// First and Last are the destination ports; 0: every one.
 	First, Last uint16
+	// Ports names a set with the destination port, in place of First and Last.
+	Ports string
 }
 
-// Set is a group of addresses. It has members or ranges, of both address families.
+// Set is a group of addresses. It has members or ranges, of both address families, or else Ports.
 type Set struct {
 	// Members are single addresses. Either all of them have a port or none.
 	Members map[Member]struct{}
@@ -55,7 +57,12 @@ type Set struct {
 	WithPorts bool
 	// Ranges are sorted and do not touch each other.
 	Ranges []netipx.IPRange
+	// Ports are sorted and do not touch each other.
+	Ports []PortRange
 }
+
+// PortRange has the ports from First to Last, both included.
+type PortRange struct{ First, Last uint16 }
 
 // Member is an address, or one of its ports.
 type Member struct {

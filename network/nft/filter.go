@@ -3,6 +3,7 @@ package nft
 import (
 	"context"
 	"fmt"
+	"math"
 	"net/netip"
 	"sync"
 
@@ -145,13 +146,15 @@ func (f family) selectRules(r filter.Ruleset) familyRules {
 		out.pods[a] = iso
 		for _, dir := range f.directions() {
 			ch := dir.chainOf(iso)
-			if ch == nil {
+			if ch == nil || out.chains[dir.chainName(ch)] != nil {
 				continue
 			}
 			out.chains[dir.chainName(ch)] = ch
 			for _, rule := range ch.Rules {
-				if rule.Peers != "" {
-					out.sets[rule.Peers] = r.Sets[rule.Peers]
+				for _, name := range []string{rule.Peers, rule.Ports} {
+					if name != "" {
+						out.sets[name] = r.Sets[name]
+					}
 				}
 			}
 		}
@@ -325,6 +328,9 @@ func (tx *filterWriter) matchRule(d direction, r filter.Rule, sets map[string]*f
 		out = append(out, &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
 			&expr.Range{Op: expr.CmpOpEq, Register: 1, FromData: binaryutil.BigEndian.PutUint16(r.First), ToData: binaryutil.BigEndian.PutUint16(r.Last)})
 	}
+	if r.Ports != "" {
+		out = append(out, &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}, &expr.Lookup{SourceRegister: 1, SetName: r.Ports})
+	}
 	return out
 }
 
@@ -363,7 +369,7 @@ func (tx *filterWriter) updateSelf(have, want map[netip.Addr]filter.Isolation) e
 	return tx.changeElements(tx.selfSet(), pairs(have, want), pairs(want, have))
 }
 
-// updateSet adds a set or changes its members. A set with ranges never changes: its name is
+// updateSet adds a set or changes its members. A set with ranges or ports never changes: its name is
 // derived from them.
 func (tx *filterWriter) updateSet(name string, have, want *filter.Set) error {
 	if have == want {
@@ -372,6 +378,9 @@ func (tx *filterWriter) updateSet(name string, have, want *filter.Set) error {
 	set := &nftables.Set{Table: tx.table, Name: name, ID: tx.nextID(), KeyType: tx.addrType(), Interval: len(want.Ranges) > 0}
 	if want.WithPorts {
 		set.Concatenation, set.KeyType = true, nftables.MustConcatSetType(tx.addrType(), nftables.TypeInetProto, nftables.TypeInetService)
+	}
+	if len(want.Ports) > 0 {
+		set.Interval, set.KeyType = true, nftables.TypeInetService
 	}
 	if have == nil {
 		if err := tx.c.AddSet(set, nil); err != nil {
@@ -401,8 +410,14 @@ func encodeMember(m filter.Member, withPorts bool) []byte {
 	return k
 }
 
-// encodeRanges returns the bounds of the ranges: where each begins, and the address after it.
+// encodeRanges returns the bounds of the ranges: where each begins, and the address or port after it.
 func (tx *filterWriter) encodeRanges(s *filter.Set) (out []nftables.SetElement) {
+	for _, r := range s.Ports {
+		out = append(out, nftables.SetElement{Key: binaryutil.BigEndian.PutUint16(r.First)})
+		if r.Last < math.MaxUint16 {
+			out = append(out, nftables.SetElement{Key: binaryutil.BigEndian.PutUint16(r.Last + 1), IntervalEnd: true})
+		}
+	}
 	for _, r := range s.Ranges {
 		if r.From().Is4() != tx.isIPv4() {
 			continue

@@ -65,6 +65,9 @@ func testFilter(t *testing.T, w *world, v6 bool) {
 	isolate := func(in, out *filter.Chain) map[netip.Addr]filter.Isolation {
 		return map[netip.Addr]filter.Isolation{first: {Ingress: in, Egress: out}}
 	}
+	atPorts := func(name string, ports ...filter.PortRange) filter.Ruleset {
+		return filter.Ruleset{Pods: isolate(chain(filter.Rule{Protocol: lb.TCP, Ports: name}), nil), Sets: map[string]*filter.Set{name: {Ports: ports}}}
+	}
 	// Who reaches the first server: the client, the second server, the machine itself. And
 	// whom the first reaches: the second.
 	for i, step := range []struct {
@@ -78,6 +81,9 @@ func testFilter(t *testing.T, w *world, v6 bool) {
 		{"the other is", filter.Ruleset{Pods: isolate(chain(filter.Rule{Peers: "a"}), nil), Sets: map[string]*filter.Set{"a": members(second)}}, "second host out"},
 		{"all at another port", filter.Ruleset{Pods: isolate(chain(filter.Rule{Protocol: lb.TCP, First: 1, Last: serverPort - 1}), nil)}, "host out"},
 		{"all at a range of ports", filter.Ruleset{Pods: isolate(chain(filter.Rule{Protocol: lb.TCP, First: 1, Last: serverPort}), nil)}, "client second host out"},
+		{"all at a set of ports", atPorts("with", filter.PortRange{First: 1, Last: 2}, filter.PortRange{First: serverPort, Last: serverPort}), "client second host out"},
+		{"all at the ports around it", atPorts("around", filter.PortRange{First: 1, Last: serverPort - 1}, filter.PortRange{First: serverPort + 1, Last: 65535}), "host out"},
+		{"all at a set that ends with the last port", atPorts("last", filter.PortRange{First: 1, Last: 2}, filter.PortRange{First: serverPort, Last: 65535}), "client second host out"},
 		{"all by another protocol", filter.Ruleset{Pods: isolate(chain(filter.Rule{Protocol: lb.UDP}), nil)}, "host out"},
 		{"ranges with an exception", filter.Ruleset{
 			Pods: isolate(chain(filter.Rule{Peers: "r"}), nil), Sets: map[string]*filter.Set{"r": ranges(everywhere, client)},

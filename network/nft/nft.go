@@ -40,8 +40,9 @@ const maxServices, maxBackends = 1000, 8000
 // service among a thousand takes ten.
 const maxFailures = 64
 
-// bufferSize is enough for such a transaction and the replies to its parts.
-const bufferSize = 16 << 20
+// bufferSize is enough for such a transaction, and for the largest filter. The kernel replies to
+// each part, and counts a kilobyte and more for each reply. Neither is taken before it is needed.
+const bufferSize, replyBufferSize = 16 << 20, 64 << 20
 
 // Config says which network namespace to use and what no service may take. Its
 // zero value is the process's own namespace.
@@ -116,7 +117,7 @@ func openConn(netns string) (*nftables.Conn, func(), error) {
 		return nil, nil, err
 	}
 	opts := []nftables.ConnOption{nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) error {
-		return errors.Join(c.SetReadBuffer(bufferSize), c.SetWriteBuffer(bufferSize))
+		return errors.Join(c.SetReadBuffer(replyBufferSize), c.SetWriteBuffer(bufferSize))
 	})}
 	if h.IsOpen() {
 		defer h.Close()

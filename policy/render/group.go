@@ -12,14 +12,16 @@ import (
 	"skein.dev/skein/network/lb"
 )
 
-// group is a set of peers that a rule names: pods by labels, or ranges of addresses.
+// group is a set that a rule names: of pods by labels, of ranges of addresses, or of ports.
 type group struct {
 	namespace  string          // of the pods, unless namespaces is set
 	namespaces labels.Selector // of the labels of their namespace
 	pods       labels.Selector
 	port       string // name of the one port that is meant; empty: all
 	protocol   lb.Protocol
-	ranges     []netipx.IPRange // in place of all others
+	ranges     []netipx.IPRange   // in place of all others
+	ports      []filter.PortRange // likewise
+	name       string             // of its set; empty: not known yet
 
 	members map[types.NamespacedName][]filter.Member
 	set     *filter.Set // of the members; nil after they have changed
@@ -27,19 +29,23 @@ type group struct {
 
 // nameSet returns the name of the group's set, the same for equal groups.
 func (g *group) nameSet() string {
-	if g.ranges != nil {
-		return "ranges-" + hashText(fmt.Sprint(g.ranges))
+	switch {
+	case g.name != "":
+	case g.ranges != nil:
+		g.name = "ranges-" + hashText(fmt.Sprint(g.ranges))
+	case g.ports != nil:
+		g.name = "ports-" + hashText(fmt.Sprint(g.ports))
+	case g.namespaces != nil:
+		g.name = "pods-" + hashText(fmt.Sprintf("~%q %q", g.namespaces, g.pods))
+	default:
+		g.name = "pods-" + hashText(fmt.Sprintf("=%q %q", g.namespace, g.pods))
 	}
-	namespaces := "="
-	if g.namespaces != nil {
-		namespaces = "~" + g.namespaces.String()
-	}
-	return "pods-" + hashText(fmt.Sprintf("%q %q %q %q %d", namespaces, g.namespace, g.pods, g.port, g.protocol))
+	return g.name
 }
 
 // setPod notes what a pod adds to the group now; nil: it is gone.
 func (g *group) setPod(key types.NamespacedName, p *pod, namespaces map[string]labels.Set) {
-	if g.ranges != nil {
+	if g.pods == nil {
 		return
 	}
 	var now []filter.Member
@@ -79,8 +85,8 @@ func (g *group) snapshotSet() *filter.Set {
 	if g.set != nil {
 		return g.set
 	}
-	g.set = &filter.Set{Ranges: g.ranges, WithPorts: g.port != ""}
-	if g.ranges == nil {
+	g.set = &filter.Set{Ranges: g.ranges, Ports: g.ports, WithPorts: g.port != ""}
+	if g.pods != nil {
 		g.set.Members = make(map[filter.Member]struct{}, len(g.members))
 		for _, all := range g.members {
 			for _, m := range all {

@@ -1,7 +1,9 @@
 package render
 
 import (
+	"fmt"
 	"net/netip"
+	"slices"
 
 	"go4.org/netipx"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -16,12 +18,24 @@ import (
 // policy is a NetworkPolicy whose selectors and ranges have been read.
 type policy struct {
 	source          *networkingv1.NetworkPolicy
+	serial          int // no other has it, nor another version of this one
 	selects         labels.Selector
 	ingress, egress *direction // nil: the policy says nothing about it
 }
 
 // direction is what a policy allows one way. Without rules it is nothing.
-type direction struct{ rules []rule }
+type direction struct {
+	of         *policy
+	rules      []rule
+	cost       int // of the rules
+	namesPorts bool
+}
+
+func (d *direction) addRule(r rule, namesAreOfPeers bool) {
+	d.rules = append(d.rules, r)
+	d.cost += r.countCost(namesAreOfPeers)
+	d.namesPorts = d.namesPorts || slices.ContainsFunc(r.ports, func(p port) bool { return p.name != "" })
+}
 
 // rule allows the ports of the peers.
 type rule struct {
@@ -38,19 +52,19 @@ type port struct {
 
 func (p *policy) selectsPod(q *pod) bool { return p != nil && p.selects.Matches(q.labels) }
 
-func compilePolicy(p *networkingv1.NetworkPolicy) *policy {
-	out := &policy{source: p, selects: readSelector(&p.Spec.PodSelector)}
+func compilePolicy(p *networkingv1.NetworkPolicy, serial int) *policy {
+	out := &policy{source: p, serial: serial, selects: readSelector(&p.Spec.PodSelector)}
 	for _, t := range p.Spec.PolicyTypes {
 		switch t {
 		case networkingv1.PolicyTypeIngress:
-			out.ingress = &direction{}
+			out.ingress = &direction{of: out}
 			for _, r := range p.Spec.Ingress {
-				out.ingress.rules = append(out.ingress.rules, rule{compilePeers(p.Namespace, r.From), compilePorts(r.Ports)})
+				out.ingress.addRule(rule{compilePeers(p.Namespace, r.From), compilePorts(r.Ports)}, false)
 			}
 		case networkingv1.PolicyTypeEgress:
-			out.egress = &direction{}
+			out.egress = &direction{of: out}
 			for _, r := range p.Spec.Egress {
-				out.egress.rules = append(out.egress.rules, rule{compilePeers(p.Namespace, r.To), compilePorts(r.Ports)})
+				out.egress.addRule(rule{compilePeers(p.Namespace, r.To), compilePorts(r.Ports)}, true)
 			}
 		}
 	}
@@ -143,30 +157,23 @@ func (r rule) expandPeers(target *pod, use func(*group) string) (out []filter.Ru
 	if peers == nil {
 		peers = []*group{nil}
 	}
-	ports := r.ports
-	if ports == nil {
-		ports = []port{{}}
+	byNumber, ofPeers := r.matchPorts(target, use), map[port]bool{}
+	for _, p := range r.ports {
+		if p.name != "" && target == nil {
+			ofPeers[p] = true
+		}
 	}
 	for _, g := range peers {
-		for _, p := range ports {
-			one := filter.Rule{Protocol: p.protocol, First: p.first, Last: p.last}
-			switch {
-			case p.name == "":
-			case target != nil:
-				one.First = target.findPort(p.name, p.protocol)
-				if one.Last = one.First; one.First == 0 {
-					continue
-				}
-			default:
-				if named := g.narrowTo(p); named != nil {
-					out = append(out, filter.Rule{Peers: use(named)})
-				}
-				continue
-			}
+		for _, one := range byNumber {
 			if g != nil {
 				one.Peers = use(g)
 			}
 			out = append(out, one)
+		}
+		for p := range ofPeers {
+			if named := g.narrowTo(p); named != nil {
+				out = append(out, filter.Rule{Peers: use(named)})
+			}
 		}
 	}
 	return out
@@ -175,13 +182,13 @@ func (r rule) expandPeers(target *pod, use func(*group) string) (out []filter.Ru
 // narrowTo returns the group of the same pods' ports of a name; nil for ranges, where nothing
 // has names. Without a group it is all pods.
 func (g *group) narrowTo(p port) *group {
-	out := group{namespaces: labels.Everything(), pods: labels.Everything()}
-	if g != nil {
-		out = *g
+	if g == nil {
+		g = &group{namespaces: labels.Everything(), pods: labels.Everything()}
 	}
-	if out.ranges != nil {
+	if g.ranges != nil {
 		return nil
 	}
-	out.port, out.protocol = p.name, p.protocol
+	name, out := g.nameSet(), *g
+	out.port, out.protocol, out.name = p.name, p.protocol, "pods-"+hashText(fmt.Sprintf("%s %q %d", name, p.name, p.protocol))
 	return &out
 }

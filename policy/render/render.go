@@ -1,17 +1,15 @@
 // Package render turns NetworkPolicies into the packet filter of one machine's pods.
 //
 // Its invariant: equal pods, namespaces and policies give equal rules, in whatever order they
-// came to be known.
+// came to be known, and no namespace makes them too large to be written.
 package render
 
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -34,6 +32,13 @@ type Index struct {
 	namespaces map[string]labels.Set
 	policies   byNamespace[*policy]
 	groups     map[string]*group // by name; only those that rules name
+	chains     map[string]*chain // by the key of their plan
+	compiled   int               // policies so far
+
+	// crowded has the namespaces whose policies name too many addresses, and how many the cluster had then. To
+	// find that out is costly, so they are counted again only when one of their policies changes or there are fewer.
+	crowded  map[string]int
+	excesses []Excess
 }
 
 // byNamespace has objects by namespace and name, and no namespace without any.
@@ -62,6 +67,7 @@ func NewIndex(node string) *Index {
 	return &Index{
 		node: node, pods: byNamespace[*pod]{}, addresses: map[netip.Addr]int{}, local: map[types.NamespacedName]*pod{},
 		namespaces: map[string]labels.Set{}, policies: byNamespace[*policy]{}, groups: map[string]*group{},
+		chains: map[string]*chain{}, crowded: map[string]int{},
 	}
 }
 
@@ -72,7 +78,7 @@ type pod struct {
 	addresses []netip.Addr
 	ports     []corev1.ContainerPort // those with names
 
-	isolation *filter.Isolation // nil: not known yet; for pods of this machine only
+	selection *selection // nil: not known yet; for pods of this machine only
 }
 
 // SetPod notes a pod as it is now; nil: it is gone. Pods on the machine's own network and
@@ -91,7 +97,7 @@ func (x *Index) SetPod(key types.NamespacedName, p *corev1.Pod) {
 		}
 		if p.Spec.NodeName == x.node {
 			if before := x.local[key]; before != nil && maps.Equal(before.labels, now.labels) && slices.Equal(before.ports, now.ports) {
-				now.isolation = before.isolation
+				now.selection = before.selection
 			}
 			x.local[key] = now
 		} else {
@@ -170,43 +176,16 @@ func (x *Index) SetPolicy(key types.NamespacedName, p *networkingv1.NetworkPolic
 	}
 	var now *policy
 	if p != nil {
-		now = compilePolicy(p)
+		x.compiled++
+		now = compilePolicy(p, x.compiled)
 	}
+	delete(x.crowded, key.Namespace)
 	x.policies.setObject(key, now)
 	for at, pod := range x.local {
 		if at.Namespace == key.Namespace && (before.selectsPod(pod) || now.selectsPod(pod)) {
-			pod.isolation = nil
+			pod.selection = nil
 		}
 	}
-}
-
-// Rules returns the filter that the policies ask for on this machine.
-func (x *Index) Rules() filter.Ruleset {
-	out := filter.Ruleset{Pods: map[netip.Addr]filter.Isolation{}, Sets: map[string]*filter.Set{}}
-	used := map[string]bool{}
-	for key, p := range x.local {
-		if p.isolation == nil {
-			p.isolation = x.isolatePod(key.Namespace, p)
-		}
-		for _, ch := range []*filter.Chain{p.isolation.Ingress, p.isolation.Egress} {
-			if ch == nil {
-				continue
-			}
-			for _, a := range p.addresses {
-				out.Pods[a] = *p.isolation
-			}
-			for _, r := range ch.Rules {
-				if r.Peers != "" {
-					used[r.Peers] = true
-				}
-			}
-		}
-	}
-	maps.DeleteFunc(x.groups, func(name string, _ *group) bool { return !used[name] })
-	for name, g := range x.groups {
-		out.Sets[name] = g.snapshotSet()
-	}
-	return out
 }
 
 // HasAddress reports whether a pod has the address.
@@ -215,63 +194,8 @@ func (x *Index) HasAddress(a netip.Addr) bool { return x.addresses[a] > 0 }
 // HasPolicies reports whether there is any policy.
 func (x *Index) HasPolicies() bool { return len(x.policies) > 0 }
 
-// CloseDirections returns the isolation that allows nothing in the directions in which i
-// does not allow all.
-func CloseDirections(i filter.Isolation) (closed filter.Isolation) {
-	none := &filter.Chain{Name: hashText("[]")} // as makeChain names one without rules
-	if i.Ingress != nil {
-		closed.Ingress = none
-	}
-	if i.Egress != nil {
-		closed.Egress = none
-	}
-	return closed
-}
-
-// isolatePod returns what the policies of the pod's namespace make of it: with one that
-// selects it for a direction, all is forbidden there but what any of them allows.
-func (x *Index) isolatePod(namespace string, p *pod) *filter.Isolation {
-	var in, out []*direction
-	for _, policy := range x.policies[namespace] {
-		if !policy.selectsPod(p) {
-			continue
-		}
-		if policy.ingress != nil {
-			in = append(in, policy.ingress)
-		}
-		if policy.egress != nil {
-			out = append(out, policy.egress)
-		}
-	}
-	return &filter.Isolation{Ingress: x.makeChain(in, p), Egress: x.makeChain(out, nil)}
-}
-
-// makeChain returns the chain that allows what any of the policies does; nil: all is allowed.
-// target is the pod whose named ports are meant; without one they are the peers'.
-func (x *Index) makeChain(all []*direction, target *pod) *filter.Chain {
-	if len(all) == 0 {
-		return nil
-	}
-	rules := map[filter.Rule]struct{}{}
-	for _, d := range all {
-		for _, r := range d.rules {
-			for _, one := range r.expandPeers(target, x.useGroup) {
-				rules[one] = struct{}{}
-			}
-		}
-	}
-	if _, all := rules[filter.Rule{}]; all {
-		return nil
-	}
-	ch := &filter.Chain{Rules: slices.SortedFunc(maps.Keys(rules), func(a, b filter.Rule) int {
-		return strings.Compare(fmt.Sprint(a), fmt.Sprint(b))
-	})}
-	ch.Name = hashText(fmt.Sprint(ch.Rules))
-	return ch
-}
-
-// useGroup returns the name of a group, which from now on follows the pods.
-func (x *Index) useGroup(g *group) string {
+// followGroup returns the index's own group like g, which from now on follows the pods.
+func (x *Index) followGroup(g *group) *group {
 	name := g.nameSet()
 	if x.groups[name] == nil {
 		made := *g
@@ -283,7 +207,7 @@ func (x *Index) useGroup(g *group) string {
 		}
 		x.groups[name] = &made
 	}
-	return name
+	return x.groups[name]
 }
 
 // hashText returns a short name for a text, as the kernel wants it.

@@ -63,6 +63,9 @@ func allows(r filter.Ruleset, from, to string, protocol lb.Protocol, port uint16
 			if rule.Protocol != 0 && rule.Protocol != protocol || rule.First != 0 && (port < rule.First || port > rule.Last) {
 				return false
 			}
+			if rule.Ports != "" && !slices.ContainsFunc(r.Sets[rule.Ports].Ports, func(p filter.PortRange) bool { return p.First <= port && port <= p.Last }) {
+				return false
+			}
 			if rule.Peers == "" {
 				return true
 			}
