@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"skein.dev/skein/api/addresspool"
+	"skein.dev/skein/internal/portgrant"
 )
 
 func (c *Controller) readPools() []addresspool.Pool {
@@ -35,7 +37,7 @@ func (c *Controller) assignFromPool(ctx context.Context, svc *corev1.Service, po
 		return fmt.Errorf("list services: %w", err)
 	}
 	want, why := allocateAddresses(svc, newPoolCluster(pools, known, nodes))
-	if slices.Equal(want, addresspool.Addresses(svc)) {
+	if slices.Equal(want, addresspool.Addresses(svc)) && choosePoolGrant(svc, want, time.Now()).Equal(portgrant.Read(svc)) {
 		c.reportMissing(svc, why)
 		return nil
 	}
@@ -62,5 +64,5 @@ func (c *Controller) assignFromPool(ctx context.Context, svc *corev1.Service, po
 	for _, a := range want {
 		status = append(status, corev1.LoadBalancerIngress{IP: a.String(), IPMode: new(corev1.LoadBalancerIPModeVIP)})
 	}
-	return c.updateStatus(ctx, current, status)
+	return c.updateStatus(ctx, current, status, choosePoolGrant(current, want, time.Now()))
 }

@@ -2,8 +2,8 @@
 // own where no pool is for them.
 //
 // Its invariant: it changes no status that another program has written, so whoever installs a
-// load balancer of their own has nothing to switch off here; and no two Services have one address
-// of a pool that do not share it.
+// load balancer of their own has nothing to switch off here; no two Services have one address
+// of a pool that do not share it; and whoever serves a port at an address keeps it.
 package loadbalancer
 
 import (
@@ -17,6 +17,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -31,6 +32,7 @@ import (
 	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/controllers/run"
+	"skein.dev/skein/internal/portgrant"
 )
 
 const manager = addresspool.Manager
@@ -88,7 +90,7 @@ func New(kit component.Kit, members member.View, withPools bool) (run.Controller
 // keysOfService returns the service, and all that may wait for one of its ports.
 func (c *Controller) keysOfService(obj any) []run.Key {
 	svc, ok := obj.(*corev1.Service)
-	if !ok || svc.Spec.Type != corev1.ServiceTypeLoadBalancer && len(svc.Status.LoadBalancer.Ingress) == 0 && !slices.Contains(svc.Finalizers, finalizer) {
+	if !ok || svc.Spec.Type != corev1.ServiceTypeLoadBalancer && len(svc.Status.LoadBalancer.Ingress) == 0 && !slices.Contains(svc.Finalizers, finalizer) && portgrant.Read(svc).IsZero() {
 		return nil
 	}
 	return append(c.keysOfAll(), run.Key{Namespace: svc.Namespace, Name: svc.Name})
@@ -161,36 +163,41 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if wantsFinalizer(svc, pools) != slices.Contains(svc.Finalizers, finalizer) {
 		return 0, c.toggleFinalizer(ctx, svc) // which causes the next reconcile
 	}
-	if !addresspool.IsOurs(svc) || svc.DeletionTimestamp != nil {
+	switch {
+	case svc.DeletionTimestamp != nil:
 		return 0, nil
-	}
-	if svc.Spec.Type == corev1.ServiceTypeLoadBalancer && usesPool(svc, pools) {
+	case !addresspool.IsOurs(svc): // the addresses are another program's
+		return 0, c.updateStatus(ctx, svc, svc.Status.LoadBalancer.Ingress, portgrant.Grant{})
+	case svc.Spec.Type != corev1.ServiceTypeLoadBalancer:
+		return 0, c.updateStatus(ctx, svc, nil, portgrant.Grant{})
+	case usesPool(svc, pools):
 		return 0, c.assignFromPool(ctx, svc, pools)
 	}
-	var want []corev1.LoadBalancerIngress
-	if svc.Spec.Type == corev1.ServiceTypeLoadBalancer {
-		if want, err = c.findAddresses(svc); err != nil {
-			return 0, err
-		}
-	}
-	return 0, c.updateStatus(ctx, svc, want)
+	return 0, c.assignFromMachines(ctx, svc, pools)
 }
 
-// updateStatus has the status of the service show these addresses.
-func (c *Controller) updateStatus(ctx context.Context, svc *corev1.Service, want []corev1.LoadBalancerIngress) error {
-	if slices.EqualFunc(want, svc.Status.LoadBalancer.Ingress, func(a, b corev1.LoadBalancerIngress) bool { return a.IP == b.IP }) {
+// updateStatus has the status of the service show these addresses and this grant, both at once.
+func (c *Controller) updateStatus(ctx context.Context, svc *corev1.Service, want []corev1.LoadBalancerIngress, grant portgrant.Grant) error {
+	status := map[string]any{}
+	if !slices.EqualFunc(want, svc.Status.LoadBalancer.Ingress, func(a, b corev1.LoadBalancerIngress) bool { return a.IP == b.IP }) {
+		status["loadBalancer"] = map[string]any{"ingress": want}
+	}
+	if !grant.Equal(portgrant.Read(svc)) {
+		status["conditions"] = []any{grant.Patch()}
+	}
+	if len(status) == 0 {
 		return nil
 	}
-	return writeAddresses(svc.UID, want, func(patch []byte) error {
-		_, err := c.kit.Client.CoreV1().Services(svc.Namespace).Patch(ctx, svc.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: manager}, "status")
+	return writeStatus(svc.UID, status, func(patch []byte) error {
+		_, err := c.kit.Client.CoreV1().Services(svc.Namespace).Patch(ctx, svc.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{FieldManager: manager}, "status")
 		return err
 	})
 }
 
-// writeAddresses has send write a merge patch with the addresses into the status of the object
-// with that UID. One that was deleted needs none.
-func writeAddresses(uid types.UID, addresses any, send func(patch []byte) error) error {
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": uid}, "status": map[string]any{"loadBalancer": map[string]any{"ingress": addresses}}})
+// writeStatus has send write a patch into the status of the object with that UID. One that was
+// deleted needs none.
+func writeStatus(uid types.UID, status map[string]any, send func(patch []byte) error) error {
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": uid}, "status": status})
 	if err != nil {
 		return fmt.Errorf("encode addresses: %w", err)
 	}
@@ -200,21 +207,28 @@ func writeAddresses(uid types.UID, addresses any, send func(patch []byte) error)
 	return nil
 }
 
-// findAddresses returns the service's addresses. Without one it records why.
-func (c *Controller) findAddresses(svc *corev1.Service) ([]corev1.LoadBalancerIngress, error) {
+// assignFromMachines gives the service the machines' addresses. Without one it records why.
+func (c *Controller) assignFromMachines(ctx context.Context, svc *corev1.Service, pools []addresspool.Pool) error {
 	nodes, err := c.nodes.List(labels.Everything())
 	if err != nil {
-		return nil, fmt.Errorf("list nodes: %w", err)
+		return fmt.Errorf("list nodes: %w", err)
 	}
-	endpoints, err := component.Slices(c.slices, svc.Namespace+"/"+svc.Name)
-	if err != nil {
-		return nil, err
+	all := cluster{
+		services: slices.DeleteFunc(c.listServices(), func(s *corev1.Service) bool { return usesPool(s, pools) }),
+		nodes:    withProvenAddresses(nodes, c.members.Peers()), slices: map[*corev1.Service][]*discoveryv1.EndpointSlice{}, ingresses: c.listIngresses(),
 	}
-	pools := c.readPools()
-	rivals := slices.DeleteFunc(c.listServices(), func(s *corev1.Service) bool { return usesPool(s, pools) })
-	want, why := chooseAddresses(svc, cluster{services: rivals, nodes: withProvenAddresses(nodes, c.members.Peers()), slices: endpoints, ingresses: c.listIngresses()})
+	for _, s := range append(slices.Clip(all.services), svc) { // the informer may have a newer one than svc
+		if s.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal {
+			continue
+		}
+		if all.slices[s], err = component.Slices(c.slices, s.Namespace+"/"+s.Name); err != nil {
+			return err
+		}
+	}
+	settled := settleClaim(svc, all)
+	want, why := chooseAddresses(settled, all)
 	c.reportMissing(svc, why)
-	return want, nil
+	return c.updateStatus(ctx, svc, want, settled.chooseGrant(time.Now()))
 }
 
 // reportMissing tells users why a service has no address; why is empty if it has one.

@@ -12,50 +12,52 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/utils/net"
 
-	"skein.dev/skein/api/addresspool"
 	"skein.dev/skein/api/component"
-	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/api/member"
 )
 
 // cluster is what the choice of addresses depends on.
 type cluster struct {
-	services []*corev1.Service            // all of type LoadBalancer
-	nodes    []*corev1.Node               // all
-	slices   []*discoveryv1.EndpointSlice // of the service
+	services []*corev1.Service                                // all of type LoadBalancer
+	nodes    []*corev1.Node                                   // all
+	slices   map[*corev1.Service][]*discoveryv1.EndpointSlice // of those with externalTrafficPolicy Local
 	// ingresses are those that the peers serve, on ports of the same machines.
 	ingresses []*networkingv1.Ingress
 }
 
-// chooseAddresses returns the addresses at which the service is reached from outside: those of
-// all machines that can lead there, port by port. So two services share them while their ports
-// differ; of those that want the same port the oldest has it. why says why there is no address.
-func chooseAddresses(svc *corev1.Service, c cluster) (out []corev1.LoadBalancerIngress, why string) {
-	for _, other := range c.services {
-		if compareAge(other, svc) >= 0 || !addresspool.IsOurs(other) {
-			continue
-		}
-		if p := findSharedPort(svc, other); p != nil {
-			return nil, fmt.Sprintf("port %d/%s of the machines is taken by %s/%s", p.Port, p.Protocol, other.Namespace, other.Name)
-		}
-	}
-	if i := findOlderIngress(svc, c.ingresses); i != nil {
-		return nil, fmt.Sprintf("ports 80 and 443 of the machines are taken by the older Ingress %s/%s. "+
-			"For another ingress controller, give all Ingresses an ingressClassName of its own", i.Namespace, i.Name)
-	}
-	for _, n := range c.nodes {
-		if !component.TakesClients(n) || svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && !component.HasReadyEndpoint(c.slices, n.Name) {
-			continue
-		}
+// listServingNodes returns those that can lead clients to the service now.
+func (c cluster) listServingNodes(svc *corev1.Service) []*corev1.Node {
+	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *corev1.Node) bool {
+		return !component.TakesClients(n) || svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && !component.HasReadyEndpoint(c.slices[svc], n.Name)
+	})
+}
+
+// listAddresses returns those of the nodes that suit the service.
+func listAddresses(svc *corev1.Service, nodes []*corev1.Node) (out []string) {
+	for _, n := range nodes {
 		for _, family := range svc.Spec.IPFamilies {
 			if ip := findAddress(n, family); ip != "" && (svc.Spec.LoadBalancerIP == "" || svc.Spec.LoadBalancerIP == ip) {
-				out = append(out, corev1.LoadBalancerIngress{IP: ip, IPMode: new(corev1.LoadBalancerIPModeVIP)})
+				out = append(out, ip)
 			}
+		}
+	}
+	return out
+}
+
+// chooseAddresses returns the addresses at which the service of a settled claim is reached from outside: those
+// of all machines that can lead there, and where it has won its ports. why says why there is no address.
+func chooseAddresses(cl *claim, c cluster) (out []corev1.LoadBalancerIngress, why string) {
+	svc := cl.svc
+	for _, ip := range listAddresses(svc, c.listServingNodes(svc)) {
+		if slices.Contains(cl.won, ip) {
+			out = append(out, corev1.LoadBalancerIngress{IP: ip, IPMode: new(corev1.LoadBalancerIPModeVIP)})
 		}
 	}
 	slices.SortFunc(out, func(a, b corev1.LoadBalancerIngress) int { return strings.Compare(a.IP, b.IP) })
 	switch {
 	case len(out) > 0:
+	case cl.why != "":
+		why = cl.why
 	case svc.Spec.LoadBalancerIP != "":
 		why = fmt.Sprintf("no machine that takes its traffic has the address %s", svc.Spec.LoadBalancerIP)
 	case svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal:
@@ -68,19 +70,6 @@ func chooseAddresses(svc *corev1.Service, c cluster) (out []corev1.LoadBalancerI
 
 func compareAge(a, b *corev1.Service) int {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
-}
-
-// findOlderIngress returns one that was there before a service that wants the ports of HTTP; else nil.
-func findOlderIngress(svc *corev1.Service, all []*networkingv1.Ingress) *networkingv1.Ingress {
-	if len(ingressclass.ListPorts(svc)) == 0 {
-		return nil
-	}
-	for _, i := range all {
-		if !svc.CreationTimestamp.Time.Before(i.CreationTimestamp.Time) {
-			return i
-		}
-	}
-	return nil
 }
 
 func findSharedPort(svc, other *corev1.Service) *corev1.ServicePort {

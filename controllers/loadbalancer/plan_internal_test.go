@@ -39,6 +39,10 @@ func newNode(name string, ready corev1.ConditionStatus, addresses ...string) *co
 	return n
 }
 
+func settleAddresses(svc *corev1.Service, c cluster) ([]corev1.LoadBalancerIngress, string) {
+	return chooseAddresses(settleClaim(svc, c), c)
+}
+
 func TestMachinesAreTheLoadBalancer(t *testing.T) {
 	t.Parallel()
 	excluded := newNode("n4", corev1.ConditionTrue, "192.0.2.4")
@@ -75,9 +79,9 @@ func TestMachinesAreTheLoadBalancer(t *testing.T) {
 		t.Run(rule, func(t *testing.T) {
 			t.Parallel()
 			here := "n2"
-			got, why := chooseAddresses(tt.svc, cluster{
+			got, why := settleAddresses(tt.svc, cluster{
 				services: append(tt.others, tt.svc), nodes: nodes,
-				slices: []*discoveryv1.EndpointSlice{{Endpoints: []discoveryv1.Endpoint{{NodeName: &here}}}},
+				slices: map[*corev1.Service][]*discoveryv1.EndpointSlice{tt.svc: {{Endpoints: []discoveryv1.Endpoint{{NodeName: &here}}}}},
 			})
 			var ips []string
 			for _, i := range got {
@@ -104,7 +108,7 @@ func TestAWorkerAttractsNoConnectionsToOthers(t *testing.T) {
 		{Name: "w1", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.21")}, Worker: true},
 	}
 	svc := newService("web", 1, 443, nil)
-	got, _ := chooseAddresses(svc, cluster{services: []*corev1.Service{svc}, nodes: withProvenAddresses(nodes, peers)})
+	got, _ := settleAddresses(svc, cluster{services: []*corev1.Service{svc}, nodes: withProvenAddresses(nodes, peers)})
 	var ips []string
 	for _, i := range got {
 		ips = append(ips, i.IP)
@@ -118,20 +122,23 @@ func TestAWorkerAttractsNoConnectionsToOthers(t *testing.T) {
 }
 
 // Every tenant may write a Service of type LoadBalancer.
-func TestNoServiceTakesThePortsOfAnOlderIngress(t *testing.T) {
+func TestNoServiceTakesThePortsOfAnIngress(t *testing.T) {
 	t.Parallel()
 	ingress := &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "site", CreationTimestamp: newService("", 5, 80, nil).CreationTimestamp}}
 	for rule, tt := range map[string]struct {
 		svc   *corev1.Service
 		taken bool
 	}{
-		"a younger service":           {newService("web", 1, 80, nil), true},
-		"of the same second":          {newService("web", 5, 443, nil), true},
-		"an older one keeps the port": {newService("web", 9, 443, nil), false},
-		"another port":                {newService("web", 1, 8080, nil), false},
-		"HTTP/3":                      {newService("web", 1, 443, func(s *corev1.Service) { s.Spec.Ports[0].Protocol = corev1.ProtocolUDP }), false},
+		"a younger service":                  {newService("web", 1, 80, nil), true},
+		"of the same second":                 {newService("web", 5, 443, granted(443)), true},
+		"an older one that comes to want it": {newService("web", 9, 443, nil), true},
+		"or had another port":                {newService("web", 9, 80, granted(8443, "192.0.2.1")), true},
+		"who had the port before keeps it":   {newService("web", 9, 443, granted(443, "192.0.2.1")), false},
+		"also after a restart":               {newService("web", 9, 443, granted(443)), false},
+		"another port":                       {newService("web", 1, 8080, nil), false},
+		"HTTP/3":                             {newService("web", 1, 443, func(s *corev1.Service) { s.Spec.Ports[0].Protocol = corev1.ProtocolUDP }), false},
 	} {
-		got, why := chooseAddresses(tt.svc, cluster{
+		got, why := settleAddresses(tt.svc, cluster{
 			services: []*corev1.Service{tt.svc}, nodes: []*corev1.Node{newNode("n1", corev1.ConditionTrue, "192.0.2.1")}, ingresses: []*networkingv1.Ingress{ingress},
 		})
 		if taken := len(got) == 0; taken != tt.taken || taken != strings.Contains(why, "shop/site") {

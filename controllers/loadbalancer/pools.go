@@ -6,11 +6,13 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"go4.org/netipx"
 	corev1 "k8s.io/api/core/v1"
 
 	"skein.dev/skein/api/addresspool"
+	"skein.dev/skein/internal/portgrant"
 )
 
 // poolCluster is what the choice of a pool's address depends on.
@@ -180,13 +182,42 @@ func (c poolCluster) whyTaken(svc *corev1.Service, a netip.Addr) string {
 		if o.UID == svc.UID || mayShare(svc, o) {
 			continue
 		}
-		// Should two have one after all, as after a recovery, the older one keeps it.
-		if slices.Contains(addresspool.Addresses(svc), a) && compareAge(svc, o) < 0 {
+		// Two have one that may not share it after an edit of either, or after a recovery.
+		if slices.Contains(addresspool.Addresses(svc), a) && compareHolders(svc, o) < 0 {
 			continue
 		}
 		return fmt.Sprintf("is taken by %s/%s", o.Namespace, o.Name)
 	}
 	return ""
+}
+
+// compareHolders orders two services with one address, first the one that keeps it: who asks for no new
+// port, else who has had it for longer.
+func compareHolders(a, b *corev1.Service) int {
+	describe := func(svc *corev1.Service) (newPorts int, since time.Time) {
+		g := portgrant.Read(svc)
+		if g.IsZero() {
+			return 0, svc.CreationTimestamp.Time
+		}
+		return min(1, len(svc.Spec.Ports)-len(g.Select(svc.Spec.Ports))), g.Since
+	}
+	newOfA, sinceA := describe(a)
+	newOfB, sinceB := describe(b)
+	return cmp.Or(cmp.Compare(newOfA, newOfB), sinceA.Compare(sinceB), compareAge(a, b))
+}
+
+// choosePoolGrant returns what is to be on record of a service that gets these addresses.
+func choosePoolGrant(svc *corev1.Service, addresses []netip.Addr, now time.Time) portgrant.Grant {
+	since := portgrant.Read(svc).Since
+	switch {
+	case len(addresses) == 0:
+		return portgrant.Grant{}
+	case !slices.Equal(addresses, addresspool.Addresses(svc)):
+		since = now
+	case since.IsZero(): // from a version that recorded no grants
+		since = svc.CreationTimestamp.Time
+	}
+	return portgrant.New(portgrant.InPool, since, svc.Spec.Ports)
 }
 
 // mayShare reports whether two services may have one address: both want it, their ports differ,
