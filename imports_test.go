@@ -27,7 +27,7 @@ var allowed = map[string][]string{
 	"controllers": {"api", "internal"}, // likewise
 	"engine":      {"api", "internal"},
 	"kubelet":     {"api", "network", "internal"},
-	"proxy":       {"api", "network"},
+	"proxy":       {"api", "network", "internal"}, // internal: which ports the load balancer has granted
 	"policy":      {"api", "network"},
 	"ingress":     {"api"},
 	"dnsaddon":    {"api"},

@@ -27,6 +27,7 @@ type syncLoop struct {
 	peerState    render.Place
 	linkedRanges []netip.Prefix
 	claims       render.Claims
+	budget       render.Budget
 	// written has the services that were written to the kernel.
 	written map[lb.Front]lb.Service
 	// refused has the fronts that the kernel refused; they are tried again.
@@ -216,7 +217,7 @@ func (l *syncLoop) syncDirty(ctx context.Context) error {
 		touched[f] = true
 	}
 	changed := map[string]bool{}
-	for key := range l.dirty.Take() {
+	for key := range l.takeDirty() {
 		want, refused, err := l.renderService(ctx, key)
 		if err != nil {
 			return err // a full sync follows
@@ -239,6 +240,21 @@ func (l *syncLoop) syncDirty(ctx context.Context) error {
 	l.fullSync = false
 	l.reportRefusals(ctx, changed)
 	return nil
+}
+
+// takeDirty returns the keys that have changed, and those that therefore fit into the budget of their
+// namespace, or no longer do.
+func (l *syncLoop) takeDirty() map[string]struct{} {
+	keys := l.dirty.Take()
+	for key := range keys {
+		namespace, name, _ := strings.Cut(key, "/")
+		svc, _ := l.services.Services(namespace).Get(name) // it fails only if there is none
+		l.budget.Put(key, svc)
+	}
+	for _, key := range l.budget.Settle() {
+		keys[key] = struct{}{}
+	}
+	return keys
 }
 
 // prepareFullSync forgets what was written, marks all services, and adds the
@@ -327,6 +343,7 @@ func (l *syncLoop) renderService(ctx context.Context, key string) ([]render.Clai
 		l.ports.named[key] = true
 		at.Reserved.Listening = l.readListeners(time.Now())
 	}
+	at.OverBudget = l.budget.IsOver(key)
 	check, has := render.HealthOf(svc, eps, at)
 	l.health.updateHealthCheck(ctx, key, check, has)
 	want, refused := render.Service(svc, eps, at)

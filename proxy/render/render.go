@@ -14,7 +14,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"skein.dev/skein/api/addresspool"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/portgrant"
 	"skein.dev/skein/network/lb"
 )
 
@@ -36,6 +38,8 @@ type Place struct {
 	Own []netip.Addr
 	// Reserved are the mesh's own addresses and ports.
 	Reserved Reserved
+	// OverBudget says that the service gets no external fronts, as a [Budget] has decided.
+	OverBudget bool
 }
 
 // Service returns a claim for each address and port of a service, ordered by
@@ -47,8 +51,16 @@ func Service(svc *corev1.Service, eps []*discoveryv1.EndpointSlice, at Place) ([
 	}
 	var out []Claim
 	var refused []Refusal
+	balanced, external, grant := balancerIPs(svc), parseAddrs(svc.Spec.ExternalIPs), portgrant.Read(svc)
+	if at.OverBudget || countExternalFronts(svc) > maxExternalFronts {
+		balanced, external, refused = nil, nil, refuseExternalFronts(svc)
+	}
 	for _, port := range svc.Spec.Ports {
-		r := portRenderer{svc: svc, port: port, at: at, found: map[bool][]endpoint{}}
+		r := portRenderer{svc: svc, port: port, at: at, external: external, found: map[bool][]endpoint{}}
+		// A port that an edit has just added may be another's at these addresses.
+		if grant.IsZero() || grant.Has(port) || !addresspool.IsOurs(svc) {
+			r.balanced = balanced
+		}
 		for _, is4 := range []bool{true, false} {
 			r.found[is4] = findEndpoints(eps, port, is4)
 		}
@@ -81,6 +93,8 @@ type portRenderer struct {
 	port  corev1.ServicePort
 	at    Place
 	found map[bool][]endpoint // by family: true is IPv4
+
+	balanced, external []netip.Addr // the load balancer's addresses, and the externalIPs
 }
 
 func (r portRenderer) renderClaims() []Claim {
@@ -113,7 +127,7 @@ func (r portRenderer) renderClaims() []Claim {
 			add(NodePort, all, r.port.NodePort, localOnly)
 		}
 	}
-	for _, a := range balancerIPs(r.svc) {
+	for _, a := range r.balanced {
 		before := len(out)
 		add(BalancerAddress, a, r.port.Port, localOnly)
 		for i := range out[before:] {
@@ -122,7 +136,7 @@ func (r portRenderer) renderClaims() []Claim {
 	}
 	// After the load balancer's addresses: of equal fronts the first claim
 	// counts.
-	for _, a := range parseAddrs(spec.ExternalIPs) {
+	for _, a := range r.external {
 		add(ExternalAddress, a, r.port.Port, localOnly)
 	}
 	return out
