@@ -26,50 +26,86 @@ type Access struct {
 	Realm string
 }
 
-// listGuards returns the annotations that keep clients out and are not carried out: an Ingress that
-// has one would stand open.
-func listGuards() []string {
-	return []string{"auth-url", "auth-tls-secret"}
-}
+// fault is why an annotation closes an Ingress.
+type fault struct{ key, why string }
 
-// readAccess reads the annotations by which an Ingress keeps clients out. What cannot be read
-// keeps out everybody.
-func readAccess(i *networkingv1.Ingress) Access {
-	get := func(name string) string { return strings.TrimSpace(i.Annotations[annotationPrefix+name]) }
-	a := Access{Realm: cmp.Or(get("auth-realm"), "Authentication Required"), UsersAreKeys: get("auth-secret-type") == "auth-map"}
-	for _, name := range listGuards() {
-		if get(name) != "" {
-			a.Closed = "annotation " + annotationPrefix + name + " is not carried out here"
+// readAccess reads the annotations by which an Ingress keeps clients out. What is not carried out or cannot be
+// read keeps out everybody, unless its owner has said that it is to be served without.
+func readAccess(i *networkingv1.Ingress) (a Access, closing []fault) {
+	closing = slices.Concat(a.readAddresses(i), a.readUsers(i))
+	if text, has := i.Annotations[annotationPrefix+"force-ssl-redirect"]; has && !isUnderstood("force-ssl-redirect", text) {
+		closing = append(closing, fault{annotationPrefix + "force-ssl-redirect", "is neither true nor false"})
+	}
+	forcesHTTPS := readFlag(i, "force-ssl-redirect", false)
+	for _, key := range listForeign(i) {
+		if restrictsAccess(key, i.Annotations[key], forcesHTTPS) {
+			closing = append(closing, fault{key, "is not carried out here"})
 		}
 	}
+	waived := listWaived(i)
+	if closing = slices.DeleteFunc(closing, func(f fault) bool { return waived[f.key] }); len(closing) > 0 {
+		a.Closed = "annotation " + closing[0].key + " " + closing[0].why
+	}
+	return a, closing
+}
+
+func listWaived(i *networkingv1.Ingress) map[string]bool {
+	all := map[string]bool{}
+	for _, key := range splitList(i.Annotations[serveWithoutAnnotation]) {
+		all[key] = true
+	}
+	return all
+}
+
+func (a *Access) readAddresses(i *networkingv1.Ingress) (faults []fault) {
 	for _, list := range []struct {
 		name string
 		to   *[]netip.Prefix
 	}{{"whitelist-source-range", &a.Allowed}, {"allowlist-source-range", &a.Allowed}, {"denylist-source-range", &a.Denied}} {
-		ranges, err := readRanges(get(list.name))
+		key := annotationPrefix + list.name
+		text, has := i.Annotations[key]
+		ranges, err := readRanges(text)
 		if err != nil {
-			a.Closed = fmt.Sprintf("annotation %s%s: %v", annotationPrefix, list.name, err)
+			faults = append(faults, fault{key, "is not understood: " + err.Error()})
+		} else if has && len(ranges) == 0 { // as a template makes it of empty values
+			faults = append(faults, fault{key, "has no address"})
 		}
 		*list.to = append(*list.to, ranges...)
 	}
-	switch kind, secret := get("auth-type"), get("auth-secret"); {
-	case kind == "":
-	case kind != "basic":
-		a.Closed = "auth-type " + kind + " is not carried out here"
-	case secret == "":
-		a.Closed = "auth-type needs auth-secret"
-	default:
-		namespace, name, both := strings.Cut(secret, "/")
-		if !both {
-			namespace, name = i.Namespace, secret
-		}
-		if namespace == i.Namespace {
-			a.Users = types.NamespacedName{Namespace: namespace, Name: name}
-		} else { // it is not even named: the data plane would get it
-			a.Closed = "auth-secret is in another namespace"
-		}
+	return faults
+}
+
+func (a *Access) readUsers(i *networkingv1.Ingress) []fault {
+	get := func(name string) (string, bool) {
+		text, has := i.Annotations[annotationPrefix+name]
+		return strings.TrimSpace(text), has
 	}
-	return a
+	kind, hasKind := get("auth-type")
+	secret, hasSecret := get("auth-secret")
+	form, hasForm := get("auth-secret-type")
+	realm, _ := get("auth-realm")
+	a.Realm, a.UsersAreKeys = cmp.Or(realm, "Authentication Required"), form == "auth-map"
+	namespace, name, both := strings.Cut(secret, "/")
+	if !both {
+		namespace, name = i.Namespace, secret
+	}
+	switch {
+	case !hasKind && !hasSecret:
+		return nil
+	case !hasKind:
+		return []fault{{annotationPrefix + "auth-secret", "needs auth-type"}}
+	case kind != "basic":
+		return []fault{{annotationPrefix + "auth-type", "is not basic"}}
+	case name == "":
+		return []fault{{annotationPrefix + "auth-type", "needs auth-secret"}}
+	case namespace != i.Namespace: // it is not even named: the data plane would get it
+		return []fault{{annotationPrefix + "auth-secret", "is in another namespace"}}
+	}
+	a.Users = types.NamespacedName{Namespace: namespace, Name: name}
+	if hasForm && form != "auth-file" && form != "auth-map" {
+		return []fault{{annotationPrefix + "auth-secret-type", "is neither auth-file nor auth-map"}}
+	}
+	return nil
 }
 
 // readRanges reads addresses and ranges with commas between them.

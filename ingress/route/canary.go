@@ -25,7 +25,7 @@ const (
 // readCanary returns nil if the Ingress is an ordinary one.
 func readCanary(i *networkingv1.Ingress) *canary {
 	get := func(name string) string { return i.Annotations[annotationPrefix+name] }
-	if get("canary") != "true" {
+	if !readFlag(i, "canary", false) {
 		return nil
 	}
 	c := &canary{header: Field{Name: get("canary-by-header"), Value: get("canary-by-header-value")}, cookie: get("canary-by-cookie")}

@@ -27,7 +27,7 @@ type CORS struct {
 // readCORS reads the annotations, with the defaults of ingress-nginx.
 func readCORS(i *networkingv1.Ingress) (c CORS) {
 	get := func(name string) string { return strings.TrimSpace(i.Annotations[annotationPrefix+name]) }
-	if get("enable-cors") != "true" {
+	if !readFlag(i, "enable-cors", false) {
 		return c
 	}
 	for origin := range strings.SplitSeq(cmp.Or(get("cors-allow-origin"), "*"), ",") {
@@ -36,7 +36,7 @@ func readCORS(i *networkingv1.Ingress) (c CORS) {
 	c.Methods = cmp.Or(get("cors-allow-methods"), "GET, PUT, POST, DELETE, PATCH, OPTIONS")
 	c.Headers = cmp.Or(get("cors-allow-headers"), "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization")
 	c.Expose, c.MaxAge = get("cors-expose-headers"), cmp.Or(get("cors-max-age"), "1728000")
-	c.Credentials = get("cors-allow-credentials") != "false"
+	c.Credentials = readFlag(i, "cors-allow-credentials", true)
 	return c
 }
 

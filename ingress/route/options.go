@@ -75,24 +75,43 @@ func knownAnnotations() []string {
 	}
 }
 
-// ListUnknown returns the annotations for ingress-nginx that have no effect here, sorted.
-func ListUnknown(i *networkingv1.Ingress) (out []string) {
-	known := slices.Concat(knownAnnotations(), listGuards())
-	for key := range i.Annotations {
-		if name, ok := strings.CutPrefix(key, annotationPrefix); ok && !slices.Contains(known, name) {
+// ListUnknown returns the annotations of known controllers that have no effect here, sorted: by their name, or by a
+// value that is not understood. Those that close the Ingress are left to [ListClosed].
+func ListUnknown(i *networkingv1.Ingress) []string {
+	out := listForeign(i)
+	for key, value := range i.Annotations {
+		if name, ok := strings.CutPrefix(key, annotationPrefix); ok && !isUnderstood(name, value) {
 			out = append(out, key)
 		}
 	}
+	closes := map[string]bool{}
+	for _, f := range listClosing(i) {
+		closes[f.key] = true
+	}
 	slices.Sort(out)
-	return out
+	return slices.DeleteFunc(out, func(key string) bool { return closes[key] })
 }
 
-// ListClosed returns why nobody may come in, if that is so.
-func ListClosed(i *networkingv1.Ingress) []string {
-	if a := readOptions(i).Access; a.Closed != "" {
-		return []string{a.Closed}
+// listClosing returns the annotations that close an Ingress. A canary has the access of the main one.
+func listClosing(i *networkingv1.Ingress) []fault {
+	if readCanary(i) != nil {
+		return nil
 	}
-	return nil
+	_, closing := readAccess(i)
+	return closing
+}
+
+// ListClosed returns why nobody may come in, if that is so, and what to do about it.
+func ListClosed(i *networkingv1.Ingress) (out []string) {
+	for _, f := range listClosing(i) {
+		out = append(out, "annotation "+f.key+" "+f.why)
+	}
+	if len(out) > 0 {
+		out[len(out)-1] += ". To serve it all the same, and unprotected, list these names in the annotation " + serveWithoutAnnotation
+	} else if a := readOptions(i).Access; a.Closed != "" && readCanary(i) == nil {
+		out = []string{a.Closed}
+	}
+	return out
 }
 
 // ListUnserved returns the paths that lead nowhere here, each with the reason.
@@ -119,12 +138,13 @@ func ListUnserved(i *networkingv1.Ingress) (out []string) {
 
 func readOptions(i *networkingv1.Ingress) Options {
 	get := func(name string) string { return i.Annotations[annotationPrefix+name] }
+	access, _ := readAccess(i)
 	o := Options{
-		Access: readAccess(i), AppRoot: get("app-root"), Unlogged: get("enable-access-log") == "false",
+		Access: access, AppRoot: get("app-root"), Unlogged: !readFlag(i, "enable-access-log", true),
 		Protocol: strings.ToUpper(get("backend-protocol")), rewrite: get("rewrite-target"),
-		ForceHTTPS: get("force-ssl-redirect") == "true", PreferHTTPS: len(i.Spec.TLS) > 0 && get("ssl-redirect") != "false",
+		ForceHTTPS: readFlag(i, "force-ssl-redirect", false), PreferHTTPS: len(i.Spec.TLS) > 0 && readFlag(i, "ssl-redirect", true),
 	}
-	o.regex = get("use-regex") == "true" || strings.Contains(o.rewrite, "$")
+	o.regex = readFlag(i, "use-regex", false) || strings.Contains(o.rewrite, "$")
 	if strings.Count(o.rewrite, "$") > maxGroups {
 		o.Access.Closed = fmt.Sprintf("its rewrite-target names more than %d groups", maxGroups)
 	}
@@ -145,7 +165,7 @@ func readOptions(i *networkingv1.Ingress) Options {
 	if get("affinity") == "cookie" {
 		o.Cookie = Cookie{
 			Name: cmp.Or(get("session-cookie-name"), "INGRESSCOOKIE"), Path: get("session-cookie-path"), Domain: get("session-cookie-domain"),
-			SameSite: get("session-cookie-samesite"), Secure: get("session-cookie-secure") == "true",
+			SameSite: get("session-cookie-samesite"), Secure: readFlag(i, "session-cookie-secure", false),
 		}
 		o.Cookie.MaxAge, _ = strconv.Atoi(cmp.Or(get("session-cookie-max-age"), get("session-cookie-expires"))) // without: 0
 	}
