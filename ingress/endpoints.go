@@ -3,8 +3,11 @@ package ingress
 import (
 	"fmt"
 	"net"
+	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -31,8 +34,13 @@ type serviceSource struct {
 	slices   cache.Indexer
 	pods     corelisters.PodLister
 	policies networkinglisters.NetworkPolicyLister
+	nodes    corelisters.NodeLister
+	isInside func(netip.Addr) bool // as Config.IsInside
 	domain   string
 }
+
+// podAddresses is used like the name of a Service, which has no space, when a pod of the namespace has given up an address.
+const podAddresses = "pod addresses"
 
 // watchEndpoints has s.stale told from now on of all that endpoints are found by. Only its first call counts.
 func (s *Server) watchEndpoints() error {
@@ -62,6 +70,15 @@ func (s *Server) watchEndpoints() error {
 			return fmt.Errorf("watch endpoints: %w", err)
 		}
 	}
+	giveUp := func(pod any) { s.stale.Add(types.NamespacedName{Namespace: namespaceOf(pod), Name: podAddresses}) }
+	if _, err := all.Core().V1().Pods().Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{DeleteFunc: giveUp, UpdateFunc: func(before, after any) {
+		a, b := before.(*corev1.Pod), after.(*corev1.Pod) // the informer has no others
+		if hasEnded(a) != hasEnded(b) || len(a.Status.PodIPs) > 0 && !slices.Equal(a.Status.PodIPs, b.Status.PodIPs) {
+			giveUp(after)
+		}
+	}}); err != nil {
+		return fmt.Errorf("watch pods: %w", err)
+	}
 	s.watchesEndpoints = true
 	return nil
 }
@@ -83,6 +100,7 @@ func (s *Server) resolveBackends(all map[feed.BackendKey]bool, known map[feed.Ba
 		}
 	}
 	counts := map[string]int{} // by namespace
+	book := sync.OnceValue(s.readAddresses)
 	for _, key := range append(first, last...) {
 		if counts[key.Service.Namespace] >= maxEndpoints {
 			out[key] = &feed.Endpoints{Refused: feed.ErrTooMany}
@@ -90,11 +108,14 @@ func (s *Server) resolveBackends(all map[feed.BackendKey]bool, known map[feed.Ba
 		}
 		e := known[key]
 		_, changed := stale[key.Service]
+		if _, givenUp := stale[types.NamespacedName{Namespace: key.Service.Namespace, Name: podAddresses}]; givenUp || e != nil && e.Unverified && len(stale) > 0 {
+			changed = true
+		}
 		if e != nil && e.Alias && !changed {
 			_, changed = stale[types.NamespacedName{Namespace: s.findAliasedNamespace(key.Service)}]
 		}
 		if e == nil || changed || e.Refused == feed.ErrTooMany {
-			e = s.findEndpoints(key)
+			e = s.findEndpoints(key, book)
 		}
 		out[key] = e
 		counts[key.Service.Namespace] += len(e.All)

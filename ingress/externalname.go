@@ -31,13 +31,15 @@ func (s serviceSource) hasAddress(a netip.Addr) bool {
 }
 
 // findEndpoints returns where a backend is.
-func (s serviceSource) findEndpoints(b feed.BackendKey) *feed.Endpoints {
+func (s serviceSource) findEndpoints(b feed.BackendKey, book func() *addressBook) *feed.Endpoints {
 	svc, err := s.services.Services(b.Service.Namespace).Get(b.Service.Name)
 	if err != nil {
-		return &feed.Endpoints{}
+		return &feed.Endpoints{Missing: true}
 	}
 	if svc.Spec.Type != corev1.ServiceTypeExternalName {
-		return &feed.Endpoints{All: s.listEndpoints(svc, b.Port, b.Network)}
+		out := &feed.Endpoints{All: s.listEndpoints(svc, b.Port, b.Network)}
+		s.dropForeign(out, svc.Namespace, book)
+		return out
 	}
 	out := &feed.Endpoints{Alias: true}
 	switch name, inside := s.readAlias(svc); {
@@ -53,7 +55,9 @@ func (s serviceSource) findEndpoints(b feed.BackendKey) *feed.Endpoints {
 		if to, err := s.services.Services(name.Namespace).Get(name.Name); err == nil {
 			out.All = s.listEndpoints(to, b.Port, b.Network)
 		}
-		if name.Namespace != svc.Namespace && len(out.All) > 0 {
+		if name.Namespace == svc.Namespace {
+			s.dropForeign(out, svc.Namespace, book)
+		} else if len(out.All) > 0 {
 			if out.All = slices.DeleteFunc(out.All, func(e feed.Endpoint) bool { return !s.isOpen(name.Namespace, e) }); len(out.All) == 0 {
 				out.Refused = feed.ErrIsolated
 			}
@@ -84,13 +88,27 @@ func (s serviceSource) findAliasedNamespace(alias types.NamespacedName) string {
 
 // isOpen reports whether an endpoint is a pod of the namespace that every other pod reaches.
 func (s serviceSource) isOpen(namespace string, e feed.Endpoint) bool {
+	pod := s.findPod(namespace, e)
+	return pod != nil && !pod.Spec.HostNetwork && !hasEnded(pod) && !s.isIsolated(pod)
+}
+
+// findPod returns the pod of the namespace that an endpoint names, if it has the endpoint's address; else nil.
+func (s serviceSource) findPod(namespace string, e feed.Endpoint) *corev1.Pod {
+	if e.Pod.Namespace != namespace {
+		return nil
+	}
 	pod, err := s.pods.Pods(namespace).Get(e.Pod.Name)
 	host, _, _ := net.SplitHostPort(e.Address)
-	if err != nil || e.Pod.Namespace != namespace || pod.Spec.HostNetwork || !slices.Contains(pod.Status.PodIPs, corev1.PodIP{IP: host}) {
-		return false
+	if err != nil || !slices.Contains(pod.Status.PodIPs, corev1.PodIP{IP: host}) {
+		return nil
 	}
-	policies, err := s.policies.NetworkPolicies(namespace).List(labels.Everything())
-	return err == nil && !slices.ContainsFunc(policies, func(p *networkingv1.NetworkPolicy) bool {
+	return pod
+}
+
+// isIsolated reports whether a NetworkPolicy says who may reach the pod.
+func (s serviceSource) isIsolated(pod *corev1.Pod) bool {
+	policies, err := s.policies.NetworkPolicies(pod.Namespace).List(labels.Everything())
+	return err != nil || slices.ContainsFunc(policies, func(p *networkingv1.NetworkPolicy) bool {
 		selected, err := metav1.LabelSelectorAsSelector(&p.Spec.PodSelector)
 		return slices.Contains(p.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) && (err != nil || selected.Matches(labels.Set(pod.Labels)))
 	})

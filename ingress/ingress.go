@@ -146,7 +146,7 @@ func New(c Config) (*Server, error) {
 		cfg: c, log: c.Kit.Log, ingresses: networking.Ingresses().Lister(), classes: networking.IngressClasses().Lister(), takers: takers,
 		serviceSource: serviceSource{
 			services: core.Services().Lister(), slices: slices.GetIndexer(), pods: core.Pods().Lister(), policies: networking.NetworkPolicies().Lister(),
-			domain: strings.ToLower(cmp.Or(c.Domain, "cluster.local")),
+			nodes: core.Nodes().Lister(), isInside: c.IsInside, domain: strings.ToLower(cmp.Or(c.Domain, "cluster.local")),
 		},
 		speaker: component.Speaker{Self: c.Kit.Peer, View: c.View, Nodes: core.Nodes().Lister()},
 		unread:  component.NewDirty[source](), stale: component.NewDirty[types.NamespacedName](), unpublished: component.NewDirty[struct{}](),

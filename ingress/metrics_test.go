@@ -65,6 +65,34 @@ func TestRequestsAreCountedByIngress(t *testing.T) {
 	becomes("2 site ns web", "2 site ns web 2xx")
 }
 
+func TestANamespaceHasAShareOfTheSeries(t *testing.T) {
+	t.Parallel()
+	wide, other := newIngress("wide", "wide.example", "/", "missing"), newIngress("web", "web.example", "/", "web")
+	other.Namespace = "other"
+	objects, paths := append(newNamespace("other", startPod(t), nil), wide, other), &wide.Spec.Rules[0].HTTP.Paths
+	for n := range 510 {
+		name := fmt.Sprint("s", n)
+		objects, *paths = append(objects, newPods(name)...), append(*paths, newIngress("", "", "/"+name, name).Spec.Rules[0].HTTP.Paths...)
+	}
+	m := startMachine(t, objects...)
+	eventually(t, func() error {
+		code, _ := m.ask(t, "http://web.example/", nil)
+		return wantEqual("status", code, http.StatusOK)
+	})
+	for n := range 510 {
+		m.ask(t, fmt.Sprint("http://wide.example/s", n), nil)
+	}
+	for _, name := range []string{"skein_ingress_backend_active_requests", "nginx_ingress_controller_request_duration_seconds"} {
+		eventually(t, func() error {
+			got := listMetrics(t, m.metrics, name)
+			if all := strings.Join(got, ","); strings.Contains(all, "missing") || !strings.Contains(all, "other web") {
+				return fmt.Errorf("%s: want series of the other namespace, and none of a Service that is missing", name)
+			}
+			return wantEqual(name, len(got), 500+1)
+		})
+	}
+}
+
 func TestEachServiceShowsItsLoadFromTheStart(t *testing.T) {
 	t.Parallel()
 	begun, release := make(chan struct{}), make(chan struct{})

@@ -60,6 +60,8 @@ func (s *Server) tellOfTrouble(t feed.Trouble) {
 	switch t.Refused { // no words of the data plane's own get into an event
 	case feed.ErrInside, feed.ErrIsolated, feed.ErrDatagrams, feed.ErrLent:
 		s.tellOnce(about, service.Name, "ExternalNameRefused", fmt.Sprintf("Service %s is of type ExternalName: %v", service.Name, t.Refused))
+	case feed.ErrForeign:
+		s.tellOnce(about, service.Name, "EndpointsRefused", fmt.Sprintf("Service %s gets no requests: %v", service.Name, t.Refused))
 	case feed.ErrTooMany:
 		s.tellOnce(about, "", "TooManyEndpoints", fmt.Sprintf("Service %s gets no requests: %v (over %d)", service.Name, t.Refused, maxEndpoints))
 	default:

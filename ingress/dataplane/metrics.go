@@ -19,6 +19,7 @@ import (
 // ingress-nginx has for it.
 type requestCounts struct {
 	ingresses, routes requestMetrics
+	shares            pairShares
 }
 
 type requestMetrics struct {
@@ -38,6 +39,7 @@ func newRequestCounts() *requestCounts {
 	}
 	ofIngress, ofRoute := []string{"namespace", "ingress", "service"}, []string{"namespace", "route", "service", "kind"}
 	return &requestCounts{
+		shares: pairShares{byNamespace: map[string]map[countedPair]bool{}},
 		ingresses: requestMetrics{
 			requests: count("nginx_ingress_controller_requests", "Requests that Ingresses led to pods, by the class of the answer's status, such as 2xx.", ofIngress),
 			duration: measure("nginx_ingress_controller_request_duration_seconds", "Time from a request's headers to the end of the answer.", ofIngress),
@@ -51,6 +53,9 @@ func newRequestCounts() *requestCounts {
 
 // countRequest counts a request that has ended.
 func (m *requestCounts) countRequest(c *call, took time.Duration) {
+	if !m.shares.admitPair(countedPair{route.Owner{Kind: c.Owner.Kind, NamespacedName: c.Owner.NamespacedName}, c.backend.Service}) {
+		return
+	}
 	of, labels := m.routes, []string{c.Owner.Namespace, c.Owner.Name, c.backend.Service.Name, c.Owner.Kind}
 	if c.Owner.Kind == route.KindIngress {
 		of, labels = m.ingresses, labels[:3]
@@ -61,12 +66,19 @@ func (m *requestCounts) countRequest(c *call, took time.Duration) {
 
 // forgetOwner removes what was counted for an Ingress or a route.
 func (m *requestCounts) forgetOwner(o route.Owner) {
-	of, labels := m.routes, prometheus.Labels{"namespace": o.Namespace, "route": o.Name, "kind": o.Kind}
-	if o.Kind == route.KindIngress {
-		of, labels = m.ingresses, prometheus.Labels{"namespace": o.Namespace, "ingress": o.Name}
+	m.forgetPairs(func(p countedPair) bool { return p.owner == o })
+}
+
+func (m *requestCounts) forgetPairs(gone func(countedPair) bool) {
+	for _, p := range m.shares.removePairs(gone) {
+		o := p.owner
+		of, labels := m.routes, prometheus.Labels{"namespace": o.Namespace, "route": o.Name, "service": p.service.Name, "kind": o.Kind}
+		if o.Kind == route.KindIngress {
+			of, labels = m.ingresses, prometheus.Labels{"namespace": o.Namespace, "ingress": o.Name, "service": p.service.Name}
+		}
+		of.requests.DeletePartialMatch(labels)
+		of.duration.Delete(labels)
 	}
-	of.requests.DeletePartialMatch(labels)
-	of.duration.DeletePartialMatch(labels)
 }
 
 // load is what one Service is asked. A connection that is passed on, and a client of UDP, count as a request.
@@ -92,7 +104,8 @@ func (all loads) Collect(ch chan<- prometheus.Metric) {
 // gatherMetrics returns the families of metrics that fit into one answer.
 func (s *server) gatherMetrics() (out feed.Metrics) {
 	m, registry := s.handler.metrics, prometheus.NewRegistry()
-	registry.MustRegister(m.ingresses.requests, m.ingresses.duration, m.routes.requests, m.routes.duration, s.loads)
+	m.forgetPairs(func(p countedPair) bool { return s.loads[p.service] == nil }) // no rule leads there any more
+	registry.MustRegister(m.ingresses.requests, m.ingresses.duration, m.routes.requests, m.routes.duration, listShownLoads(s.targets))
 	all, _ := registry.Gather() // none of them fails
 	for _, family := range all {
 		if text, err := proto.Marshal(family); err == nil && len(out.Families)+protowire.SizeBytes(len(text)) <= feed.MaxMetrics {

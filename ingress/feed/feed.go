@@ -42,6 +42,10 @@ type Endpoints struct {
 	All []Endpoint
 	// Alias says that the Service is of type ExternalName, and Outside that it leads out of the cluster.
 	Alias, Outside bool
+	// Missing says that there is no such Service.
+	Missing bool `json:",omitempty"`
+	// Unverified says that some of its endpoints name no pod of its namespace: any pod or Service may come to have their addresses.
+	Unverified bool `json:"-"`
 	// Refused is why the Service leads nowhere; may be empty.
 	Refused Refusal
 }
@@ -68,6 +72,10 @@ const (
 	ErrDatagrams Refusal = "no UDPRoute leads to one: machines trust some datagrams for coming from a peer"
 	ErrLent      Refusal = "the client certificate of a Gateway is shown to one only if it is of the Gateway's namespace"
 )
+
+// ErrForeign is that of a backend whose EndpointSlices were written by hand, and would lead past a NetworkPolicy.
+const ErrForeign Refusal = "its endpoints are pods of another namespace that a NetworkPolicy isolates, or addresses that may lead to such: " +
+	"of Services, node ports, host ports or unknown pods. Make the Ingress or the route in the namespace of the pods"
 
 // ErrTooMany is that of a backend whose namespace has used up its share of endpoints.
 const ErrTooMany Refusal = "the backends of its namespace have too many endpoints, counted for each port that a rule names"
