@@ -48,6 +48,9 @@ func (s *Set) mountDisk(ctx context.Context, pod *corev1.Pod, m diskMount, find 
 }
 
 func (m diskMount) mountFound(ctx context.Context, find func() (string, error)) error {
+	if m.fsType != "" && !isPlainName(m.fsType) { // a pod may choose it, and it is a part of the name of a program that root runs
+		return fmt.Errorf("fsType must be the name of a file system, such as ext4 or xfs: %q", m.fsType)
+	}
 	if err := blkid.Check(ctx); err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -28,15 +29,31 @@ func mountNFS(ctx context.Context, v *corev1.NFSVolumeSource, dir string, option
 	if mounted, err := isMount(dir); err != nil || mounted {
 		return place, err
 	}
-	server := v.Server
-	if ip, err := netip.ParseAddr(server); err == nil && ip.Is6() {
-		server = "[" + server + "]"
+	server, err := formatServer(v.Server)
+	if err != nil {
+		return Place{}, err
 	}
 	options = slices.Clone(options)
 	if place.ReadOnly {
 		options = append(options, "ro")
 	}
 	return place, runMount(ctx, "nfs", server+":"+v.Path, dir, options)
+}
+
+// isPlainName reports whether no program takes a text for an option, a path or a list. That is wider than
+// DNS allows, as /etc/hosts is.
+func isPlainName(text string) bool { return regexp.MustCompile(`^\w[\w.-]*$`).MatchString(text) }
+
+// formatServer returns an NFS server as mount wants it. Any pod may name one, and root's mount and its
+// helper must not take that for an option.
+func formatServer(server string) (string, error) {
+	if ip, err := netip.ParseAddr(strings.Trim(server, "[]")); err == nil && ip.Is6() && (ip.Zone() == "" || isPlainName(ip.Zone())) {
+		return "[" + ip.String() + "]", nil
+	}
+	if !isPlainName(server) {
+		return "", fmt.Errorf("nfs.server must be a host name or an address, without a port or a path: %q", server)
+	}
+	return server, nil
 }
 
 // runMount calls the machine's mount program. Its errors are in upstream's form, which
@@ -46,7 +63,7 @@ func runMount(ctx context.Context, kind, source, dir string, options []string) e
 	if len(options) > 0 {
 		args = append(args, "-o", strings.Join(options, ","))
 	}
-	args = append(args, source, dir)
+	args = append(args, "--", source, dir)
 	ctx, cancel := context.WithTimeout(ctx, mountTimeout)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, "mount", args...).CombinedOutput()

@@ -48,11 +48,26 @@ func TestAnNFSServersDirectoryIsMountedByTheMachinesProgram(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := `-t nfs -o ro [2001:db8::1]:/export ROOT/u/volumes/kubernetes.io~nfs/v
--t nfs -o nfsvers=4.2,hard files:/home ROOT/u2/volumes/kubernetes.io~nfs/pv
+	want := `-t nfs -o ro -- [2001:db8::1]:/export ROOT/u/volumes/kubernetes.io~nfs/v
+-t nfs -o nfsvers=4.2,hard -- files:/home ROOT/u2/volumes/kubernetes.io~nfs/pv
 `
 	if got := strings.ReplaceAll(string(b), cfg.Root, "ROOT"); got != want {
 		t.Errorf("mounted with\n%swant\n%s", got, want)
+	}
+}
+
+func TestWhatIsNoServerNeverReachesTheMountProgram(t *testing.T) {
+	needMounts(t)
+	withPrograms(t, map[string]string{"mount.nfs": "", "mount": "exit 32"})
+	s, _ := open(t, &cluster{})
+	for server, refused := range map[string]bool{
+		"--no-such-option": true, "a b": true, "files:/other": true, "/dev/x": true, "LABEL=x": true,
+		"nas_1.example.": false, "192.0.2.1": false, "[2001:db8::1]": false,
+	} {
+		_, err := s.Ensure(t.Context(), pod(corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: server, Path: "/"}}))
+		if err == nil || strings.Contains(err.Error(), "must be a host name or an address") != refused {
+			t.Errorf("%s: got %v", server, err)
+		}
 	}
 }
 
