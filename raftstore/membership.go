@@ -201,7 +201,7 @@ func (m *membership) nameOf(id member.ServerID) (member.Name, bool) {
 // nameOrID returns the name of a peer for messages to users, or its server id if no
 // name is known.
 func (m *membership) nameOrID(id member.ServerID) string {
-	if name, ok := m.nameOf(id); ok {
+	if name, _ := m.nameOf(id); name != "" { // a server without a record is a member without a name
 		return string(name)
 	}
 	return string(id)

@@ -43,6 +43,14 @@ func openWithoutQuorum(t *testing.T) *Store {
 	return s
 }
 
+func TestAVoterWithoutARecordIsNamedByItsServerID(t *testing.T) {
+	m := newMembership(Member{ServerID: "a", Name: "peer-a"})
+	m.known["b"] = Member{ServerID: "b", Dead: true, Leaving: true}
+	if got := m.nameOrID("b"); got != "b" {
+		t.Errorf("got %q, want b", got)
+	}
+}
+
 func TestUsersLearnWhichPeersKeepThemWaiting(t *testing.T) {
 	for _, c := range []struct {
 		rule   string
