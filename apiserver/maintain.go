@@ -29,6 +29,7 @@ func (s *Server) maintainObjects(ctx context.Context) error {
 		}
 		g.Go(func() error { return s.fairness.MaintainFlows(ctx) })
 		g.Go(func() error { return s.system.MaintainAuthConfig(ctx) })
+		g.Go(func() error { return s.system.MaintainAPIService(ctx) })
 		g.Go(func() error {
 			if retry.UntilDone(ctx, s.cfg.Log, "record the addresses of services", s.services.ReconcileRecords) == nil {
 				close(s.milestones.addressesRecorded)

@@ -10,9 +10,9 @@ import (
 	"skein.dev/skein/apiserver/retry"
 )
 
-// Follow calls f now and again after changes of a group's objects, until ctx
-// ends. It needs no informer and keeps no objects: f reads what it wants to
-// know. If f fails it is called again after a moment.
+// Follow calls f now and again after changes of the objects of a group, or of a
+// "group/resource", until ctx ends. It needs no informer and keeps no objects: f reads
+// what it wants to know. If f fails it is called again after a moment.
 func (r *Reader) Follow(ctx context.Context, group string, f func(context.Context) error) error {
 	for ctx.Err() == nil {
 		err := r.callOnChanges(ctx, registry.Root+"/"+group+"/", f)

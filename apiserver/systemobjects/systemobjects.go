@@ -109,6 +109,12 @@ func (k *Keeper) HasAPIService() bool {
 	return k.cfg.Objects.Exists("/services", metav1.NamespaceDefault, apiServiceName)
 }
 
+// MaintainAPIService creates the Service default/kubernetes again whenever it is deleted, as
+// upstream does, until ctx ends: no pod reaches the API without it.
+func (k *Keeper) MaintainAPIService(ctx context.Context) error {
+	return k.cfg.Objects.Follow(ctx, "core/services", k.createAPIService)
+}
+
 // createAPIService creates the Service by which pods reach the API, at the first
 // address of each range.
 func (k *Keeper) createAPIService(ctx context.Context) error {
