@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"skein.dev/skein/identity"
 )
 
@@ -56,9 +54,7 @@ func FuzzJoin(f *testing.F) {
 		}
 		known := s.joined(t)
 		for _, p := range known {
-			if err := s.peers.Delete(t.Context(), p.Name, metav1.DeleteOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			s.removePeer(t, p.Name)
 		}
 		if w.Code != http.StatusOK {
 			if len(known) > 0 {

@@ -29,6 +29,17 @@ import (
 	"skein.dev/skein/identity"
 )
 
+// removePeer deletes a Peer as a removal does.
+func (s *joinServer) removePeer(tb testing.TB, name string) {
+	tb.Helper()
+	if err := (&leaving{peers: s.peers, name: name}).markLeaving(tb.Context(), true); err != nil {
+		tb.Fatal(err)
+	}
+	if err := s.peers.Delete(tb.Context(), name, metav1.DeleteOptions{}); err != nil {
+		tb.Fatal(err)
+	}
+}
+
 // newJoinServer is that of a mesh of one peer.
 func newJoinServer(tb testing.TB) *joinServer {
 	tb.Helper()
@@ -37,7 +48,7 @@ func newJoinServer(tb testing.TB) *joinServer {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	peers, err := newPeerClient(api.AdminConfig(tb))
+	peers, err := newPeerClient(api.ClientConfig(selfUser))
 	if err != nil {
 		tb.Fatal(err)
 	}

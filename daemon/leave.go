@@ -198,7 +198,7 @@ func (l *leaving) leaveOrAbandon(ctx, outer context.Context) error {
 	// There is no way back from here, so the time is not the caller's.
 	ctx, cancel := context.WithTimeout(outer, undoWithin)
 	defer cancel()
-	if err := l.retryUntilDone(ctx, l.deleteObjects); err != nil {
+	if err := l.retryUntilDone(ctx, l.complete); err != nil {
 		return hint.Add(err, "say it again: what is done stays done")
 	}
 	return nil
@@ -257,6 +257,22 @@ func (l *leaving) markLeaving(ctx context.Context, yes bool) error {
 		return fmt.Errorf("mark peer %s as leaving: %t: %w", l.name, yes, err)
 	}
 	return nil
+}
+
+// complete does what is left once there is no way back. The API deletes the objects only of a peer
+// that is marked as leaving, and another leave or removal that was undone may have taken the mark away.
+func (l *leaving) complete(ctx context.Context) error {
+	err := l.deleteObjects(ctx)
+	if !apierrors.IsForbidden(err) {
+		return err
+	}
+	if err := l.markLeaving(ctx, true); err != nil {
+		return err
+	}
+	if err := l.waitNoVote(ctx); err != nil {
+		return err
+	}
+	return l.deleteObjects(ctx)
 }
 
 // deleteObjects deletes the Node and the Peer. The Peer goes after the Node, so that a

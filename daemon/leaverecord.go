@@ -168,7 +168,7 @@ func (p *peer) endLeave(ctx context.Context) error {
 			if err != nil || isReplaced(m, p.record.Name, p.record.ServerID, p.record.Next) {
 				return err // the objects of that name are another machine's by now
 			}
-			return l.deleteObjects(ctx)
+			return l.complete(ctx)
 		}); err != nil {
 			return err
 		}

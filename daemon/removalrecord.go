@@ -111,7 +111,7 @@ func (p *peer) endRemoval(ctx context.Context, name string, progress leaveRecord
 	defer cancel()
 	end := l.undo
 	if progress.Final {
-		end = func(ctx context.Context) error { return l.retryUntilDone(ctx, l.deleteObjects) }
+		end = func(ctx context.Context) error { return l.retryUntilDone(ctx, l.complete) }
 	}
 	if err := end(ctx); err != nil {
 		return err

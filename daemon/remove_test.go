@@ -95,6 +95,10 @@ func TestARemovalThatWasCutOffIsUndoneOrCompleted(t *testing.T) {
 
 	first.removeUntil("second", "removing the records")
 	second.stop()
+	unmark := first.client.Discovery().RESTClient().Patch(types.MergePatchType).AbsPath(peersPath + "second").Body([]byte(`{"spec":{"leaving":false}}`))
+	if err := unmark.Do(t.Context()).Error(); err != nil { // as the undoing of a leave at the same time does
+		t.Fatal(err)
+	}
 	first.passTime("second", func(record map[string]any) { record["final"] = true })
 	first.eventually("the rest of its records goes", func() bool {
 		_, noPeer := first.client.Discovery().RESTClient().Get().AbsPath(peersPath + "second").DoRaw(t.Context())

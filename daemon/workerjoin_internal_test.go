@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/setting"
@@ -100,9 +98,7 @@ func TestATokenAdmitsWhatItWasMadeFor(t *testing.T) {
 	if _, err := s.signWorker(worker.Name, worker.ServerID, netip.MustParseAddr("10.96.0.1"), worker.Requests[identity.UseWorker]); err == nil {
 		t.Error("one that comes from the address of the API's Service gets a certificate for it")
 	}
-	if err := s.peers.Delete(t.Context(), "worker", metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	s.removePeer(t, "worker")
 	if _, err := s.admitWorker(t.Context(), worker, by, token.ID, known); err == nil {
 		t.Error("one that was removed while it asked again is on record anew")
 	}

@@ -95,6 +95,9 @@ func (c *Config) listRules() []*rule {
 		{plugin: "Priority", mutate: c.resolveGroupPriority, operations: both},
 		{validate: keepSystemPriority, operations: remove},      // upstream: registry of priorityclasses
 		{validate: c.protectServiceAddress, operations: remove}, // upstream creates the address again
+		{validate: protectSystemObjects, operations: remove},
+		{validate: c.protectNode, operations: remove},
+		{validate: c.protectPeer, operations: all},
 		{plugin: "DefaultTolerationSeconds", mutate: defaultTolerationSeconds, operations: both},
 		{plugin: eventRateLimit, optional: true, validate: newEventLimiter(c.Plugins.EventLimits), operations: both},
 		{plugin: "DefaultStorageClass", mutate: c.defaultStorageClass, operations: create},

@@ -29,9 +29,7 @@ func podOn(node, name, app string) *corev1.Pod {
 func addWorker(t *testing.T) {
 	t.Helper()
 	eventually(t, "a worker", time.Minute, func() error {
-		if _, err := trySkein("kubectl", "delete", "node", "w1", "--ignore-not-found"); err != nil {
-			return err
-		}
+		_, _ = trySkein("kubectl", "delete", "node", "w1", "--ignore-not-found") // refused if the worker has joined meanwhile
 		_, err := trySkein("lab", "up", "--workers", "1")
 		return err
 	})

@@ -179,7 +179,7 @@ func (t *target) read(tb testing.TB, path string, into any) {
 // samples are good objects by their kinds.
 func samples(tb testing.TB, root string) map[schema.GroupVersionKind]*unstructured.Unstructured {
 	tb.Helper()
-	texts := []string{goose, `{apiVersion: mesh.skein.dev/v1alpha1, kind: Peer, metadata: {name: m}, spec: {serverID: s, class: Full, addresses: [192.0.2.9], port: 6443, fingerprint: '` + strings.Repeat("ab", 32) + `'}}`}
+	texts := []string{goose, `{apiVersion: mesh.skein.dev/v1alpha1, kind: Peer, metadata: {name: m}, spec: {serverID: s, class: Full, leaving: true, addresses: [192.0.2.9], port: 6443, fingerprint: '` + strings.Repeat("ab", 32) + `'}}`}
 	for _, name := range []string{"kinds", "more_kinds"} {
 		raw, err := os.ReadFile("../../apiserver/testdata/" + name + ".yaml")
 		if err != nil {
