@@ -99,14 +99,19 @@ func (p *peer) startRotation(ctx context.Context, theft bool) error {
 }
 
 // haveKeysVanished reports whether no peer that runs has the keys of a rotation at its first
-// step: the one that made them was lost at once. Nothing is signed by them yet.
+// step: the one that made them was lost or has left at once. Nothing is signed by them yet.
 func (p *peer) haveKeysVanished(view store.View, r *identity.RotationRecord) bool {
 	k := p.keyring.Load()
 	if r.Step != identity.StepTrust || k.Rotation != nil && k.Rotation.Next.ID() == r.Keys {
 		return false
 	}
-	return !slices.ContainsFunc(p.pool.Peers(), func(m member.Peer) bool {
-		return !m.Worker && m.State != member.Dead && readProgress(view, r, m.Name) != ""
+	return !hasKeyHolder(p.pool.Peers(), view, r)
+}
+
+// hasKeyHolder reports whether one of peers has the keys of a rotation and can still hand them on.
+func hasKeyHolder(peers []member.Peer, view store.View, r *identity.RotationRecord) bool {
+	return slices.ContainsFunc(peers, func(m member.Peer) bool {
+		return !m.Worker && m.State != member.Dead && m.State != member.Left && readProgress(view, r, m.Name) != ""
 	})
 }
 
