@@ -8,16 +8,15 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/api/status"
 	"skein.dev/skein/daemon"
 )
 
 func newRecover(c Config) *cobra.Command {
 	var at ownPeerFlags
 	var yes bool
+	var join string
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "Go on from this peer after most voters are lost for good",
@@ -30,33 +29,23 @@ func newRecover(c Config) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			plan, err := c.planRecovery(cmd.Context(), cfg)
+			if cmd.Flags().Changed("join") {
+				return c.joinSibling(cmd.Context(), cfg, join, yes)
+			}
+			plan, err := daemon.FindRecovery(cmd.Context(), cfg, yes, c.stepPrinter())
 			if err != nil {
 				return err
 			}
 			if !yes {
-				return hint.Add(fmt.Errorf("%s", plan), "add --yes to do it")
+				return hint.Add(fmt.Errorf("nothing was changed. With --yes %s", plan), "add --yes to do it")
 			}
 			return c.recoverMesh(cmd.Context(), cfg, plan)
 		},
 	}
 	at.addFlag(cmd.Flags())
+	cmd.Flags().StringVar(&join, "join", "", "where the mesh was recovered twice: give up this peer's cluster, and join that of the named peer")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do it")
 	return cmd
-}
-
-// planRecovery asks this machine's peer whether the mesh may go on from it.
-func (c Config) planRecovery(ctx context.Context, cfg daemon.Config) (*daemon.Recovery, error) {
-	admin, err := clientcmd.BuildConfigFromFlags("", cfg.Kubeconfig)
-	if err != nil {
-		return nil, fmt.Errorf("read kubeconfig: %w", err)
-	}
-	c.stepPrinter()("asking all peers how far their logs reach")
-	m, err := status.Fetch(ctx, admin)
-	if err != nil {
-		return nil, hint.Add(fmt.Errorf("ask peer %s for the state of the mesh: %w", cfg.Name, err), "`skein start --detach` starts it, also without the others")
-	}
-	return daemon.PlanRecovery(m, cfg.Name)
 }
 
 func (c Config) recoverMesh(ctx context.Context, cfg daemon.Config, plan *daemon.Recovery) error {
@@ -79,5 +68,30 @@ func (c Config) recoverMesh(ctx context.Context, cfg daemon.Config, plan *daemon
 		line += "; `skein remove NAME` takes out who is lost for good: " + strings.Join(plan.Lost, ", ")
 	}
 	c.stepPrinter()(line)
+	return nil
+}
+
+// joinSibling moves this machine's peer to the other of two clusters, in which the named peer is.
+func (c Config) joinSibling(ctx context.Context, cfg daemon.Config, name string, yes bool) error {
+	sibling, err := daemon.FindSibling(ctx, cfg, name)
+	if err != nil {
+		return err
+	}
+	if !yes {
+		return hint.Add(fmt.Errorf("nothing was changed. With --yes %s joins the cluster of %s, and keeps its volumes; "+
+			"what was written only to its present cluster is lost, and pods that the other does not know end", cfg.Name, name), "add --yes to do it")
+	}
+	c.stepPrinter()("stopping " + cfg.Name + "; its containers run on")
+	if err := stopPeer(ctx, cfg, false); err != nil {
+		return err
+	}
+	if err := sibling.Join(ctx); err != nil {
+		return hint.Append(err, "say it again before you start the peer")
+	}
+	l := &launch{Config: c, peer: cfg, detach: true}
+	if err := l.run(ctx); err != nil {
+		return err
+	}
+	c.stepPrinter()(fmt.Sprintf("%s is in the cluster of %s; its old store is kept in raft/lost of its data directory", cfg.Name, name))
 	return nil
 }

@@ -101,6 +101,7 @@ type peer struct {
 	programKept     atomic.Bool    // the guard will not go back to the program before
 	replicaWasEmpty bool           // the replica was empty when it was opened: informers wait until it is filled
 	goodbyeOnce     sync.Once      // the others are told once why this daemon ends
+	siblings        sync.Map       // server ids that were found in a second cluster; a peer that comes over has a new one
 }
 
 // makeParts makes all components; none runs yet. Each step uses what the steps before it
@@ -253,6 +254,7 @@ func (p *peer) makeAPI(context.Context) error {
 		self: p.record.Name, cluster: p.keyring.Load().Cluster.ID, store: p.store, pool: p.pool, certs: p.certs,
 		records: p.membership.addressesByName, apiOnly: p.membership.apiOnly, troubles: p.troubles, backups: p.schedule, log: log, fencingTime: p.FencingTime,
 		witnesses: p.witnesses.describeWitnesses, port: p.Port, links: func() status.Links { return p.linked.Describe() },
+		siblings: &p.siblings,
 	}
 	p.history = p.newHistoryMesh()
 	p.ingressMetrics = ingress.NewMetrics()

@@ -28,7 +28,8 @@ type Recovery struct {
 
 // PlanRecovery decides whether the mesh may go on from the peer here alone, by what that
 // peer says of it. It refuses while a quorum can be reached, and where the log of another
-// peer reaches further.
+// peer reaches further. Of peers whose logs are equal only the first by name may go on:
+// all of them may be asked at once.
 func PlanRecovery(m *status.Mesh, here string) (*Recovery, error) {
 	if m.Quorum {
 		return nil, errors.New("the mesh has a quorum: there is nothing to recover")
@@ -55,7 +56,7 @@ func PlanRecovery(m *status.Mesh, here string) (*Recovery, error) {
 		} else {
 			plan.Others = append(plan.Others, p.Name)
 		}
-		if p.LogEnd != nil && (best == nil || p.LogEnd.Compare(*best.LogEnd) > 0) {
+		if p.LogEnd != nil && (best == nil || isBetterSurvivor(&p, best)) {
 			best = &m.Peers[i]
 		}
 	}
@@ -83,8 +84,25 @@ func PlanRecovery(m *status.Mesh, here string) (*Recovery, error) {
 				best.Name, here, best.LogEnd.Index, best.LogEnd.Term, own.LogEnd.Index, own.LogEnd.Term),
 			"say `skein recover` on "+best.Name,
 		)
+	case best != own:
+		return nil, hint.Add(
+			fmt.Errorf("%s has the same writes as %s, and only one peer may recover the mesh: the first by name", best.Name, here),
+			"say `skein recover` on "+best.Name+"; this peer then joins by itself",
+		)
 	}
 	return &plan, nil
+}
+
+// isBetterSurvivor reports whether the mesh should rather go on from p than from other. Both say how
+// far their logs reach.
+func isBetterSurvivor(p, other *status.Peer) bool {
+	if order := p.LogEnd.Compare(*other.LogEnd); order != 0 {
+		return order > 0
+	}
+	if (p.Frozen == "") != (other.Frozen == "") { // one that cannot read its log would refuse
+		return p.Frozen == ""
+	}
+	return p.Name < other.Name
 }
 
 // String says what the recovery does, and what it rests on.

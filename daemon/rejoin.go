@@ -49,21 +49,27 @@ func (p *peer) becomeNewServer(ctx context.Context) error {
 	if err := p.recordNextServer(); err != nil {
 		return err
 	}
-	dir, now := filepath.Join(p.DataDir, raftDir), *p.record
+	return switchServer(ctx, p.DataDir, p.record, p.replaceServer)
+}
+
+// switchServer has announce tell the mesh of the next server that r names, sets the data of the
+// present one aside, and makes r that of the next.
+func switchServer(ctx context.Context, dataDir string, r *record, announce func(context.Context, member.ServerID) error) error {
+	dir, now := filepath.Join(dataDir, raftDir), *r
 	if err := raftstore.Prepare(dir, now.Next); err != nil {
 		return err
 	}
-	if err := p.replaceServer(ctx, now.Next); err != nil {
+	if err := announce(ctx, now.Next); err != nil {
 		return err
 	}
 	if err := raftstore.Create(dir, now.Next); err != nil {
 		return err
 	}
 	now.ServerID, now.First, now.Next = now.Next, false, ""
-	if err := now.write(p.DataDir); err != nil {
+	if err := now.write(dataDir); err != nil {
 		return err
 	}
-	*p.record = now
+	*r = now
 	return nil
 }
 

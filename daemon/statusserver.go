@@ -43,6 +43,7 @@ type statusServer struct {
 	backups   *backup.Server
 	links     func() status.Links
 	witnesses func(context.Context, []status.Peer, map[member.ServerID]string) []status.Peer
+	siblings  *sync.Map // as the peer's
 	log       *slog.Logger
 
 	fencingTime time.Duration
@@ -104,6 +105,7 @@ func (s *statusServer) collectStatus(ctx context.Context) *status.Mesh {
 			row.FencedAt = losses{s.store}.findFenced(p.Name, s.fencingTime)
 		}
 		describeStore(&row, p.ServerID, conditions)
+		_, row.SecondCluster = s.siblings.Load(p.ServerID)
 		s.describeNode(&row)
 		m.Peers = append(m.Peers, row)
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"k8s.io/client-go/rest"
+
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 )
@@ -15,7 +17,7 @@ import (
 // makes it a new server of that mesh.
 var errSuperseded = errors.New("the mesh was recovered without this peer")
 
-// recoveredMesh is this peer's mesh in a later incarnation.
+// recoveredMesh is this peer's mesh in the incarnation that another peer has.
 type recoveredMesh struct {
 	cluster identity.Cluster
 	at      identity.PeerAddress // of a peer in it
@@ -27,26 +29,48 @@ const recoveredWithin = 300 * time.Millisecond
 
 // findRecoveredMesh asks the other peers for the mesh's incarnation, and returns the latest if
 // it is later than this peer's, else nil. It needs no quorum. Those that are Alive in gossip
-// are of this incarnation, and are not asked.
+// are of this incarnation, and are not asked. Peers of a second cluster are noted for the status.
 func (p *peer) findRecoveredMesh(ctx context.Context, gossip []member.Peer) *recoveredMesh {
 	p.recordMu.Lock()
 	others := withoutAlive(p.record.Seeds, gossip)
 	p.recordMu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, recoveredWithin)
 	defer cancel()
+	replies, own := askIncarnations(ctx, others, p.configForPeer), p.keyring.Load().Cluster
+	for _, r := range replies {
+		if areSiblings(r.cluster, own) {
+			p.siblings.Store(r.at.ServerID, true)
+		}
+	}
+	return findLatest(replies, own)
+}
+
+// askIncarnations asks all peers at once for their incarnation, and returns the replies that have come
+// when ctx ends.
+func askIncarnations(ctx context.Context, others []identity.PeerAddress, configFor func(identity.PeerAddress) *rest.Config) []recoveredMesh {
 	replies := make(chan recoveredMesh, len(others))
 	for _, other := range others {
 		go func() {
 			var reply knownReply
-			_ = callReadmit(ctx, p.configForPeer(other), http.MethodGet, "", nil, &reply) // it may be lost
+			_ = callReadmit(ctx, configFor(other), http.MethodGet, "", nil, &reply) // it may be lost
 			replies <- recoveredMesh{reply.Cluster, other}
 		}()
 	}
-	var latest *recoveredMesh
-	newest := p.keyring.Load().Cluster
+	var out []recoveredMesh
 	for range others {
-		if r := <-replies; r.cluster.Supersedes(newest) {
-			latest, newest = &r, r.cluster
+		if r := <-replies; r.cluster.ID != "" {
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
+// findLatest returns the latest of the incarnations that supersede own, nil if none does.
+func findLatest(all []recoveredMesh, own identity.Cluster) *recoveredMesh {
+	var latest *recoveredMesh
+	for _, r := range all {
+		if r.cluster.Supersedes(own) {
+			latest, own = &r, r.cluster
 		}
 	}
 	return latest

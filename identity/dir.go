@@ -181,6 +181,14 @@ func (d Dir) loadRotation(k *Keyring) (*Keyring, error) {
 	return k.WithRotation(*r), d.finishRotation(k, *r)
 }
 
+// ReadCluster returns the cluster's id and incarnation. Unlike [Dir.Load] it never writes, so it may be
+// called while the peer runs.
+func (d Dir) ReadCluster() (Cluster, error) {
+	var c Cluster
+	err := d.readJSON(clusterFile, &c)
+	return c, err
+}
+
 // SetCluster replaces the cluster's id and incarnation, after a recovery.
 func (d Dir) SetCluster(c Cluster) error { return d.writeJSON(clusterFile, c) }
 

@@ -142,6 +142,12 @@ func (p *Peer) explainAbsence(quorum bool) Trouble {
 	if p.Stranger {
 		return Trouble{HasLeft, "it has left the mesh, or was removed from it", "`skein reset --yes`" + p.onThisPeer() + ", then `skein join`"}
 	}
+	if p.SecondCluster {
+		return Trouble{
+			SecondCluster, "it is in a second cluster, for the mesh was recovered twice: neither gets the other's writes",
+			"keep one; on each full peer of the other, `skein recover --join NAME` joins the kept peer NAME, and keeps the volumes",
+		}
+	}
 	if d := p.Daemon; d != nil {
 		switch d.State {
 		case "off":

@@ -104,6 +104,10 @@ func TestEachTroubleHasItsReasonAndRemedy(t *testing.T) {
 		"only an API server needs no Node": {
 			func(p *status.Peer) { p.Ready, p.Conditions, p.APIOnly = false, nil, true }, "Ready", time.Hour, "", "", "",
 		},
+		"a peer of a second cluster is not taken for one whose daemon is down": {
+			func(p *status.Peer) { p.Health, p.Since, p.SecondCluster = "Restarting", now.Add(-time.Minute), true },
+			"NotReady", time.Minute, status.SecondCluster, "recovered twice", "`skein recover --join NAME`",
+		},
 		"diverged": {
 			func(p *status.Peer) { p.Diverged = true }, "Ready", 59 * time.Minute, status.DataDiffer, "differ", "",
 		},

@@ -106,6 +106,9 @@ type Peer struct {
 	// Stranger says that it runs but is not on record: it has left the mesh or
 	// was removed.
 	Stranger bool `json:"stranger,omitempty"`
+	// SecondCluster says that the mesh was recovered twice, and that this peer is in the other
+	// of the two clusters.
+	SecondCluster bool `json:"secondCluster,omitempty"`
 	// Diverged says that its data differ from those of the store's leader; it
 	// gives them up.
 	Diverged bool `json:"diverged,omitempty"`
@@ -173,6 +176,7 @@ const (
 	ClockWrong    = "ClockWrong"
 	OldProgram    = "OldProgram"
 	DataDiffer    = "DataDiffer"
+	SecondCluster = "SecondCluster"
 )
 
 // Condition is one of a Node's.

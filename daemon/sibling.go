@@ -1,0 +1,109 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/identity"
+)
+
+// areSiblings reports whether a and b are two clusters that recoveries have made of one. Neither
+// joins the other by itself: each may have acknowledged writes, and the operator chooses which go.
+func areSiblings(a, b identity.Cluster) bool {
+	return a.ID == b.ID && a.Incarnation != b.Incarnation && !a.Supersedes(b) && !b.Supersedes(a) &&
+		slices.ContainsFunc(a.Continues, func(before string) bool { return slices.Contains(b.Continues, before) })
+}
+
+// Sibling is the other of two clusters that recoveries have made of one, as this machine's peer can
+// join it.
+type Sibling struct {
+	mesh   recoveredMesh
+	peers  peerClient // of that cluster
+	config Config     // of this machine's peer
+}
+
+// FindSibling returns the cluster of the named peer, if that is a second one beside that of the peer
+// that c describes, and would take it. It changes nothing.
+func FindSibling(ctx context.Context, c Config, name string) (*Sibling, error) {
+	s, err := loadSurvivor(c)
+	if err != nil {
+		return nil, err
+	}
+	s.others = slices.DeleteFunc(s.others, func(other identity.PeerAddress) bool { return string(other.Name) != name })
+	if len(s.others) == 0 {
+		return nil, hint.Add(fmt.Errorf("%s knows no other full peer %q", s.name, name), "`skein status` shows all")
+	}
+	replies := s.askOthers(ctx)
+	if len(replies) == 0 {
+		return nil, hint.Add(fmt.Errorf("%s does not answer", name), "`skein start --detach` there starts it")
+	}
+	if !areSiblings(replies[0].cluster, s.cluster) {
+		return nil, hint.Add(fmt.Errorf("%s and %s are not in two clusters that were each recovered", name, s.name), "`skein status` names the peers of a second cluster")
+	}
+	peers, err := newPeerClient(s.configForPeer(replies[0].at))
+	if err != nil {
+		return nil, err
+	}
+	sibling := &Sibling{mesh: replies[0], peers: peers, config: c}
+	if err := sibling.checkRecorded(ctx); err != nil {
+		return nil, err
+	}
+	return sibling, nil
+}
+
+// checkRecorded fails unless the sibling has a quorum, and this very machine on record.
+func (s *Sibling) checkRecorded(ctx context.Context) error {
+	own, err := s.config.keyringDir().Pair(identity.UsePeer)
+	if err != nil {
+		return err
+	}
+	fingerprint, err := own.Fingerprint()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, helpWithin)
+	defer cancel()
+	recorded, err := isOnRecord(ctx, s.peers, fingerprint)
+	if err != nil {
+		return fmt.Errorf("ask %s: %w", s.mesh.at.Name, err)
+	}
+	if !recorded {
+		return hint.Add(
+			fmt.Errorf("the cluster of %s has no record of this machine", s.mesh.at.Name),
+			"copy the data of its volumes; after `skein reset --yes --force`, `skein join` lets the machine in anew",
+		)
+	}
+	return nil
+}
+
+// Join makes this machine's peer, which must not run, a new server of the sibling's store from its
+// next start on. Its old store is set aside, and nothing else of the machine is touched. After a
+// failure it can be repeated. Two peers cannot give up their clusters for each other's: each needs
+// the other to run.
+func (s *Sibling) Join(ctx context.Context) error {
+	if err := s.checkRecorded(ctx); err != nil {
+		return err
+	}
+	r, err := loadRecord(s.config.DataDir)
+	if err != nil {
+		return err
+	}
+	if r.Next == "" {
+		r.Next = newServerID()
+		if err := r.write(s.config.DataDir); err != nil {
+			return err
+		}
+	}
+	r.Seeds = []identity.PeerAddress{s.mesh.at}
+	if err := switchServer(ctx, s.config.DataDir, r, func(ctx context.Context, id member.ServerID) error {
+		ctx, cancel := context.WithTimeout(ctx, helpWithin)
+		defer cancel()
+		return recordServer(ctx, s.peers, string(r.Name), id)
+	}); err != nil {
+		return err
+	}
+	return s.config.keyringDir().SetCluster(s.mesh.cluster) // last: until then the sibling refuses this peer
+}
