@@ -133,7 +133,7 @@ const acceptFile = "accept-loss"
 // the operator has said so, and else says what can be done.
 func (p *peer) acceptLoss(dir string, lost error) error {
 	accept := filepath.Join(p.DataDir, acceptFile)
-	remedy := "put back " + dir + " (is its disk mounted?) and say `skein start`; `skein reset` gives the cluster up"
+	remedy := "put back " + dir + " (is its disk mounted?) and say `skein start`; " + adviseWithoutData(p.record.Seeds)
 	if errors.Is(lost, raftstore.ErrDamaged) {
 		if _, err := os.Stat(accept); err == nil {
 			if err := errors.Join(raftstore.Salvage(dir), atomicfile.Remove(accept)); err != nil {
@@ -144,6 +144,14 @@ func (p *peer) acceptLoss(dir string, lost error) error {
 		remedy += "; `touch " + accept + "` before `skein start` goes on without the newest writes; a peer that joined in them comes back by itself"
 	}
 	return &configError{hint.Add(fmt.Errorf("this peer alone decides for the cluster: %w", lost), remedy)}
+}
+
+// adviseWithoutData says what is left to do when the only voter's data are lost for good.
+func adviseWithoutData(others []identity.PeerAddress) string {
+	if len(others) == 0 {
+		return "`skein reset` gives the cluster up, and deletes this machine's volumes"
+	}
+	return fmt.Sprintf("if it is lost, say `skein recover` on %s, which has a copy, and then `skein start` here: this peer comes back with its volumes", others[0].Name)
 }
 
 // replaceServer has any of the other peers record that this one is the server

@@ -1,9 +1,13 @@
 package daemon
 
 import (
+	"strings"
 	"testing"
 
+	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/identity"
+	"skein.dev/skein/raftstore"
 	"skein.dev/skein/raftstore/storetest"
 )
 
@@ -37,5 +41,13 @@ func TestThatAPeerMustBecomeAnotherServerIsKeptUntilTheMeshWorksWithIt(t *testin
 	own.Spec.ServerID = "old"
 	if err := p.saveSeeds([]*v1alpha1.Peer{own}); err != nil || next() != "" {
 		t.Errorf("it would leave a server that the mesh works with: %v", err)
+	}
+}
+
+func TestTheOnlyVoterWithoutItsDataNamesThePeerThatHasACopy(t *testing.T) {
+	p := &peer{node: node{Config: Config{DataDir: t.TempDir()}, record: &record{Seeds: []identity.PeerAddress{{Name: "second"}}}}}
+	advice := strings.Join(hint.Of(p.acceptLoss("raft", raftstore.ErrLost)), "; ")
+	if !strings.Contains(advice, "`skein recover` on second") || strings.Contains(advice, "reset") {
+		t.Errorf("got the advice %q, want to recover on the other peer", advice)
 	}
 }
