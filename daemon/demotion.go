@@ -99,6 +99,6 @@ func checkNoVolumes(ctx context.Context, c Config, client kubernetes.Interface) 
 	}
 	return hint.Add(
 		fmt.Errorf("%s has volumes on its disk, which a worker cannot have: %s", c.Name, strings.Join(names, ", ")),
-		"copy what is in them, and delete the claims",
+		"copy what is in them, and delete the claims and then their PersistentVolumes",
 	)
 }

@@ -2,6 +2,7 @@ package localdisk
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -18,8 +19,8 @@ import (
 const capacityPeriod = 30 * time.Second
 
 // watchDisk keeps the scheduler informed of the node's free space, in a
-// CSIStorageCapacity for each class of the driver, and deletes orphaned volumes,
-// until ctx ends.
+// CSIStorageCapacity for each class of the driver, and keeps room on the disk for
+// the node and for its volumes, until ctx ends.
 func (p *Provisioner) watchDisk(ctx context.Context) {
 	for pruned := false; ; {
 		next := capacityPeriod
@@ -29,8 +30,8 @@ func (p *Provisioner) watchDisk(ctx context.Context) {
 				p.kit.Log.DebugContext(ctx, "free space of former classes not withdrawn", "err", err)
 			}
 		}
-		if err := p.deleteOrphans(ctx); err != nil && ctx.Err() == nil {
-			p.kit.Log.DebugContext(ctx, "orphaned volumes not deleted", "err", err)
+		if err := errors.Join(p.RelieveDisk(ctx), p.driver.reserveAll()); err != nil && ctx.Err() == nil {
+			p.kit.Log.DebugContext(ctx, "room on the disk not kept", "err", err)
 		}
 		if err := p.writeCapacities(ctx); err != nil && ctx.Err() == nil {
 			p.kit.Log.DebugContext(ctx, "free space not published", "err", err)
@@ -51,6 +52,11 @@ func (p *Provisioner) writeCapacities(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	spare, err := p.listSpare(volumeGroup(p.driver.cfg.VolumeGroup))
+	if err != nil {
+		return err
+	}
+	free += sumSizes(spare) // a new volume gets their room
 	classes, err := p.classes.List(labels.Everything())
 	if err != nil {
 		return fmt.Errorf("list storage classes: %w", err)

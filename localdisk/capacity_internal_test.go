@@ -23,6 +23,7 @@ func TestFreeSpaceIsPublishedAgainForANewNode(t *testing.T) {
 	p := &Provisioner{
 		kit: component.Kit{Client: client}, driver: newTestDriver(t), node: "a",
 		nodes: corelisters.NewNodeLister(nodes), classes: storagelisters.NewStorageClassLister(classes),
+		volumes: corelisters.NewPersistentVolumeLister(newStore()),
 	}
 	objects := client.StorageV1().CSIStorageCapacities(metav1.NamespaceSystem)
 	for range 2 {

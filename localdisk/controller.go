@@ -57,6 +57,19 @@ func checkCapabilities(all []*csi.VolumeCapability) error {
 	return nil
 }
 
+// checkParameters says what is wrong with the parameters of a storage class.
+func checkParameters(all map[string]string) error {
+	for name, value := range all {
+		if name != parameterGrace {
+			return status.Errorf(codes.InvalidArgument, "parameter %q is not known", name)
+		}
+		if _, err := parseGrace(value); err != nil {
+			return status.Error(codes.InvalidArgument, err.Error())
+		}
+	}
+	return nil
+}
+
 // CreateVolume implements CSI.
 func (d *Driver) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
 	if req.Name == "" {
@@ -70,8 +83,8 @@ func (d *Driver) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequest)
 			return nil, status.Error(codes.InvalidArgument, "mount option discard would give the volume's reserved space back to the disk: take it out of the StorageClass")
 		}
 	}
-	for name := range req.Parameters {
-		return nil, status.Errorf(codes.InvalidArgument, "parameter %q is not known", name)
+	if err := checkParameters(req.Parameters); err != nil {
+		return nil, err
 	}
 	if t := req.AccessibilityRequirements.GetRequisite(); len(t) > 0 && !slices.ContainsFunc(t, d.isOnThisNode) {
 		return nil, status.Error(codes.ResourceExhausted, "the volume is wanted on another node")
@@ -155,16 +168,7 @@ func (d *Driver) createVolume(ctx context.Context, id string, size int64, req *c
 	}
 	raw := fileSystemOf(req.VolumeCapabilities) == ""
 	create := func(path string) (*os.File, error) { return d.createBacking(path, id, size, raw) }
-	err := run(func() error {
-		return d.volumes.createImage(id, create, func(dir string, f *os.File) error {
-			if cluster := d.cluster.Load(); cluster != nil {
-				if err := writeMark(dir, clusterFile, *cluster); err != nil {
-					return err
-				}
-			}
-			return fill(dir, f)
-		})
-	})
+	err := run(func() error { return d.volumes.createImage(id, create, fill) })
 	if err != nil {
 		return 0, err
 	}
@@ -175,7 +179,7 @@ func (d *Driver) createVolume(ctx context.Context, id string, size int64, req *c
 // createBacking makes the image of a volume at a path, with all of its place.
 func (d *Driver) createBacking(path, id string, size int64, raw bool) (*os.File, error) {
 	if group := volumeGroup(d.cfg.VolumeGroup); group != "" {
-		if err := d.takeSpace(size, group.measureFree, func() error { return group.createLogical(path, id, size) }); err != nil {
+		if err := d.takeSpace(size, group, func() error { return group.createLogical(path, id, size) }); err != nil {
 			return nil, err
 		}
 		return openEmpty(path, raw)
@@ -184,7 +188,7 @@ func (d *Driver) createBacking(path, id string, size int64, raw bool) (*os.File,
 	if err != nil {
 		return nil, err
 	}
-	if err := d.takeSpace(size, d.measureFree, func() error { return reserveSpace(f, size) }); err != nil {
+	if err := d.takeSpace(size, "", func() error { return reserveSpace(f, size) }); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
@@ -321,12 +325,7 @@ func (d *Driver) ControllerExpandVolume(_ context.Context, req *csi.ControllerEx
 	}
 	if size > have {
 		grow := func() error { return d.volumes.growImage(req.VolumeId, size) }
-		if isLogical(d.volumes.pathOf(req.VolumeId)) {
-			err = grow() // its group says if it is full
-			d.forgetCapacity()
-		} else {
-			err = d.takeSpace(size-have, d.measureFree, grow)
-		}
+		err = d.takeSpace(size-have, groupOf(d.volumes.pathOf(req.VolumeId)), grow)
 		if err == nil {
 			have, _, err = d.volumes.statImage(req.VolumeId)
 		}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -33,11 +34,8 @@ const (
 	sharedFile = "shared"
 	// sourceFile names the volume that a snapshot is of; its time is the snapshot's.
 	sourceFile = "source"
-	// clusterFile names the cluster that the volume was made for: no other deletes it
-	// unasked.
-	clusterFile = "cluster"
-	// retainFile is there while the volume's reclaim policy is Retain.
-	retainFile = "retain"
+	// volumePrefix begins the ids of the volumes that are made for claims.
+	volumePrefix = "pvc-"
 )
 
 var (
@@ -72,7 +70,7 @@ func (d imageDir) statImage(id string) (size, placed int64, err error) {
 	}
 	var st unix.Stat_t
 	switch err := unix.Lstat(d.pathOf(id), &st); {
-	case errors.Is(err, unix.ENOENT):
+	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENOTDIR):
 		return 0, 0, errNoVolume
 	case err != nil:
 		return 0, 0, fmt.Errorf("read volume %s: %w", id, err)
@@ -101,36 +99,47 @@ func (d imageDir) listImages() ([]string, error) {
 	return out, nil
 }
 
+// listOwnImages returns the ids of the images that a driver has made. The directory may have more
+// on it, such as the disks of virtual machines.
+func (d imageDir) listOwnImages() ([]string, error) {
+	all, err := d.listImages()
+	return slices.DeleteFunc(all, func(id string) bool {
+		info, err := os.Lstat(filepath.Join(string(d), id))
+		own := strings.HasPrefix(id, volumePrefix) || filepath.Base(string(d)) == snapshotsDir || d.hasMark(id, formattedFile)
+		return err == nil && !info.IsDir() || !own || !d.hasMark(id, imageFile)
+	}), err
+}
+
+// ListVolumes returns the ids of the volumes and of the snapshots in a driver's directory.
+func ListVolumes(dir string) (volumes, snapshots []string, err error) {
+	if volumes, err = imageDir(dir).listOwnImages(); err != nil {
+		return nil, nil, err
+	}
+	snapshots, err = imageDir(filepath.Join(dir, snapshotsDir)).listOwnImages()
+	return volumes, snapshots, err
+}
+
 // CountVolumes returns how many volumes and snapshots are in a driver's directory. One that
 // cannot be read counts as having one: callers delete what has none.
-func CountVolumes(dir string) (n int) {
-	for _, d := range []imageDir{imageDir(filepath.Join(dir, snapshotsDir)), imageDir(dir)} {
-		all, err := d.listImages()
-		if err != nil {
-			return max(n, 1)
-		}
-		for _, id := range all {
-			if d.hasMark(id, imageFile) { // the directory may have more on it than volumes
-				n++
-			}
-		}
+func CountVolumes(dir string) int {
+	volumes, snapshots, err := ListVolumes(dir)
+	if err != nil {
+		return 1
 	}
-	return n
+	return len(volumes) + len(snapshots)
 }
 
 // DeleteAll deletes all volumes and snapshots of a driver that has ended, with their data.
 func DeleteAll(dir string) error {
 	var errs []error
 	for _, d := range []imageDir{imageDir(filepath.Join(dir, snapshotsDir)), imageDir(dir)} {
-		all, err := d.listImages()
+		all, err := d.listOwnImages()
 		errs = append(errs, err, d.sweepUnfinished())
 		for _, id := range all {
-			if d.hasMark(id, imageFile) {
-				errs = append(errs, d.removeImage(id))
-			}
+			errs = append(errs, d.removeImage(id))
 		}
 	}
-	_ = os.Remove(filepath.Join(dir, snapshotsDir)) // there may be none
+	_ = unix.Rmdir(filepath.Join(dir, snapshotsDir)) // there may be none
 	return errors.Join(errs...)
 }
 

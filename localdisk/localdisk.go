@@ -16,7 +16,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -71,9 +70,6 @@ type Driver struct {
 	volumes, snapshots imageDir
 	// tidy puts in order what an earlier process has left, once.
 	tidy func()
-	// cluster identifies the cluster that new volumes are for; nil while nobody has
-	// said.
-	cluster atomic.Pointer[string]
 
 	space      sync.Mutex // held while free space is looked at and taken; guards the fields below
 	groupFree  int64      // of the volume group

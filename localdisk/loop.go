@@ -48,6 +48,7 @@ func attachLoop(image string, autoclear bool) (blockDevice, error) {
 		}
 		err = configureLoop(dev, f, autoclear)
 		if err == nil {
+			refuseDiscards(dev)
 			return dev, nil
 		}
 		if err := errors.Join(err, dev.Close()); !errors.Is(err, unix.EBUSY) {
@@ -148,6 +149,7 @@ func detachLoop(image string) error {
 	if err != nil || dev.File == nil {
 		return err
 	}
+	allowDiscards(dev)
 	err = unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_CLR_FD, 0)
 	if errors.Is(err, unix.ENXIO) {
 		err = nil // it went by itself

@@ -83,6 +83,15 @@ func isLogical(image string) bool {
 	return err == nil && info.Mode()&os.ModeSymlink != 0
 }
 
+// groupOf returns the volume group that has the image, "" for a file.
+func groupOf(image string) volumeGroup {
+	name, err := nameLogical(image)
+	if err != nil {
+		return ""
+	}
+	return volumeGroup(filepath.Dir(name))
+}
+
 // nameLogical returns the logical volume of an image as LVM's programs take it.
 func nameLogical(image string) (string, error) {
 	device, err := os.Readlink(image)

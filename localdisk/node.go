@@ -99,6 +99,9 @@ func (d *Driver) mountImage(ctx context.Context, id, dir string, m *csi.VolumeCa
 	if err := d.formatAndMount(id, dev, dir, kind, options); err != nil {
 		return fmt.Errorf("mount volume %s: %w", id, err)
 	}
+	if err := d.reserveAgain(id); err != nil { // mkfs punches holes where it writes zeros
+		d.cfg.Log.WarnContext(ctx, "volume has not all of its space reserved", "volume", id, "err", err)
+	}
 	// Databases want an empty directory. A check of the disk makes this one anew
 	// when it has something to put there.
 	defer func() { _ = os.Remove(filepath.Join(dir, "lost+found")) }()
@@ -201,6 +204,12 @@ func (d *Driver) NodeUnstageVolume(_ context.Context, req *csi.NodeUnstageVolume
 		return nil, err
 	}
 	defer unlock()
+	if plainName.MatchString(req.VolumeId) {
+		// Its loop device must outlast the mount, for detachLoop to leave it as it was found.
+		if dev, _ := findLoop(d.volumes.pathOf(req.VolumeId)); dev.File != nil {
+			defer func() { _ = dev.Close() }() // only held
+		}
+	}
 	if err := d.unmountIfMounted(req.StagingTargetPath); err != nil {
 		return nil, internalError(err)
 	}

@@ -1,104 +1,56 @@
 package localdisk
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
-	"github.com/container-storage-interface/spec/lib/go/csi"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes/fake"
-	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
-	"k8s.io/client-go/tools/events"
 
-	"skein.dev/skein/api/component"
 	"skein.dev/skein/tests/disk"
 )
 
-// Only what this cluster made and knows no more is deleted, and that late.
-func TestOrphanedVolumesAreDeletedAfterTheirGrace(t *testing.T) {
-	pv := func(handle string) *corev1.PersistentVolume {
-		return &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv-of-" + handle}, Spec: corev1.PersistentVolumeSpec{
-			PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{Driver: DriverName, VolumeHandle: handle}},
-		}}
+// A restored cluster knows no volume that is newer than its backup.
+func TestAVolumeThatNoObjectNamesIsKeptAndListed(t *testing.T) {
+	n := newTestNode(t)
+	n.addVolume("named", 16, 0)
+	n.addVolume("moved", 16, 0)
+	n.changeVolume("pvc-moved", func(pv *corev1.PersistentVolume) {
+		pv.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values = []string{"b"}
+	})
+	n.addImage("pvc-unknown", 16)
+	n.addImage("pvc-new", 16)
+	n.check(n.claimStore.Add(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "c", UID: "new"}}))
+
+	if _, err := n.ListOrphans(); !errors.Is(err, ErrNotSynced) {
+		t.Errorf("before the informers are filled: got %v", err)
 	}
-	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "c", UID: "claimed"}}
-	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "a"}}
-	client := fake.NewClientset(pv("named"), pv("unseen"), claim)
-	volumes, claims, nodes := newStore(), newStore(), newStore()
-	_, _, _ = volumes.Add(pv("named")), claims.Add(claim), nodes.Add(node) // the replica has not seen all
-	verified := false
-	recorder := events.NewFakeRecorder(16)
-	d := newTestDriver(t)
-	p := &Provisioner{
-		kit:    component.Kit{Client: client, Recorder: recorder, Log: d.cfg.Log, ReplicaVerified: func() bool { return verified }},
-		driver: d, node: "a", orphans: map[string]time.Time{},
-		volumes: corelisters.NewPersistentVolumeLister(volumes), claims: corelisters.NewPersistentVolumeClaimLister(claims), nodes: corelisters.NewNodeLister(nodes),
+	n.synced.Store(true)
+	got, err := n.ListOrphans()
+	if want := []string{"pvc-moved", "pvc-unknown"}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %v, %v; want %v", got, err, want)
 	}
-	create := func(ids ...string) {
-		for _, id := range ids {
-			if _, err := d.createVolume(t.Context(), id, sizeUnit, &csi.CreateVolumeRequest{}); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	create("nobodys")
-	d.cluster.Store(new("another"))
-	create("anothers")
-	d.cluster.Store(new("this"))
-	create("named", "unseen", "pvc-claimed", "retained", "orphan")
-	if err := d.setRetained("retained", true); err != nil {
-		t.Fatal(err)
-	}
-	pass := func() []string {
-		t.Helper()
-		if err := p.deleteOrphans(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		entries, err := os.ReadDir(d.cfg.Dir)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var left []string
-		for _, e := range entries {
-			left = append(left, e.Name())
-		}
-		return left
-	}
-	all := pass()
-	if len(p.orphans) > 0 {
-		t.Errorf("orphans before the replica is verified: %v", p.orphans)
-	}
-	verified = true
-	if left := pass(); !slices.Equal(left, all) || len(p.orphans) != 2 || len(recorder.Events) != 2 {
-		t.Errorf("at once: %v left of %v, orphans %v, %d events", left, all, p.orphans, len(recorder.Events))
-	}
-	for id := range p.orphans {
-		p.orphans[id] = time.Now().Add(-orphanGrace)
-	}
-	want := slices.DeleteFunc(slices.Clone(all), func(id string) bool { return id == "orphan" })
-	if left := pass(); !slices.Equal(left, want) {
-		t.Errorf("after the grace %v are left, want %v", left, want)
-	}
-	if err := d.setRetained("retained", false); err != nil {
-		t.Fatal(err)
-	}
-	if pass(); p.orphans["retained"].IsZero() {
-		t.Error("a volume that need not be kept any more is none of the orphans")
-	}
+	n.driver.cfg.KeepFree = func(capacity int64) int64 { return capacity }
+	n.check(n.RelieveDisk(t.Context()))
+	n.wantOnDisk("pvc-moved", "pvc-new", "pvc-unknown")
 }
 
-// Its record would go, and with the disk it would come back as an orphan.
-func TestNoVolumeCountsAsRetainedWhileItsDiskIsAway(t *testing.T) {
-	d := newTestDriver(t)
-	d.cfg.Dir = filepath.Join(d.cfg.Dir, "unmounted")
-	d.volumes = imageDir(d.cfg.Dir)
-	if err := d.setRetained("v", true); err == nil {
-		t.Error("no error")
+func TestOnlyTheDriversOwnImagesAreDeleted(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"pvc-1", "virtual-machine"} {
+		if err := errors.Join(os.Mkdir(filepath.Join(dir, name), 0o700), os.WriteFile(filepath.Join(dir, name, imageFile), nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, "notes"), nil, 0o600), DeleteAll(dir)); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := imageDir(dir).listImages(); err != nil || !slices.Equal(got, []string{"notes", "virtual-machine"}) {
+		t.Errorf("left are %v, %v", got, err)
 	}
 }
 

@@ -43,13 +43,6 @@ func nodeOf(pv *corev1.PersistentVolume) string {
 	return ""
 }
 
-// isDisposable reports whether the volume is to be deleted with its data: its
-// claim is gone, and its policy is Delete.
-func isDisposable(pv *corev1.PersistentVolume) bool {
-	return pv.Status.Phase == corev1.VolumeReleased && pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete &&
-		pv.Annotations[provisionedBy] == DriverName && pv.Spec.CSI != nil && pv.Spec.CSI.Driver == DriverName
-}
-
 // isAbandoned reports whether somebody has deleted the record of a volume whose data
 // are to be kept, and no claim has it.
 func isAbandoned(pv *corev1.PersistentVolume) bool {
@@ -64,7 +57,7 @@ func wantsGrowth(c *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) b
 }
 
 // volumeNameOf returns the name that a claim's volume is made under.
-func volumeNameOf(c *corev1.PersistentVolumeClaim) string { return "pvc-" + string(c.UID) }
+func volumeNameOf(c *corev1.PersistentVolumeClaim) string { return volumePrefix + string(c.UID) }
 
 // hasGrownUnnoticed reports whether the volume is larger than its file system, and the
 // kubelet has not been told to grow that.
@@ -127,10 +120,12 @@ func newVolume(c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, v
 			source.FSType = "ext4"
 		}
 	}
+	annotations := map[string]string{provisionedBy: DriverName}
+	if grace := chooseGrace(c, class); grace != "" {
+		annotations[annotationGrace] = grace
+	}
 	return &corev1.PersistentVolume{
-		ObjectMeta: metav1.ObjectMeta{
-			Name: v.VolumeId, Annotations: map[string]string{provisionedBy: DriverName}, Finalizers: []string{volumeFinalizer},
-		},
+		ObjectMeta: metav1.ObjectMeta{Name: v.VolumeId, Annotations: annotations, Finalizers: []string{volumeFinalizer}},
 		Spec: corev1.PersistentVolumeSpec{
 			Capacity:               corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(v.CapacityBytes, resource.BinarySI)},
 			PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: source},

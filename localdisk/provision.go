@@ -29,7 +29,11 @@ func (p *Provisioner) tellOfFailure(claim *corev1.PersistentVolumeClaim, class *
 func (p *Provisioner) createVolume(ctx context.Context, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, source *csi.VolumeContentSource) error {
 	req := volumeRequest(claim, class, p.node)
 	req.VolumeContentSource = source
-	got, err := p.driver.CreateVolume(ctx, req)
+	var got *csi.CreateVolumeResponse
+	err := p.retryWithRoom(ctx, func() (err error) {
+		got, err = p.driver.CreateVolume(ctx, req)
+		return err
+	})
 	if err != nil {
 		p.tellOfFailure(claim, class, err)
 		// Another node does as well, unless this one has the source.
@@ -85,8 +89,12 @@ func (p *Provisioner) growVolume(ctx context.Context, claim *corev1.PersistentVo
 			return err
 		}
 	}
-	got, err := p.driver.ControllerExpandVolume(ctx, &csi.ControllerExpandVolumeRequest{
-		VolumeId: pv.Spec.CSI.VolumeHandle, CapacityRange: &csi.CapacityRange{RequiredBytes: size.Value()},
+	var got *csi.ControllerExpandVolumeResponse
+	err := p.retryWithRoom(ctx, func() (err error) {
+		got, err = p.driver.ControllerExpandVolume(ctx, &csi.ControllerExpandVolumeRequest{
+			VolumeId: pv.Spec.CSI.VolumeHandle, CapacityRange: &csi.CapacityRange{RequiredBytes: size.Value()},
+		})
+		return err
 	})
 	if err != nil {
 		p.kit.Recorder.Eventf(claim, nil, corev1.EventTypeWarning, "VolumeResizeFailed", "Resizing", "resize volume %q failed: %s", pv.Name, status.Convert(err).Message())
@@ -116,46 +124,11 @@ func (p *Provisioner) announceGrowth(ctx context.Context, claim *corev1.Persiste
 	})
 }
 
-// deleteVolume deletes the volume with its data. It fails while a pod that is
-// ending still has it, and is tried again.
-func (p *Provisioner) deleteVolume(ctx context.Context, pv *corev1.PersistentVolume) error {
-	if _, err := p.driver.DeleteVolume(ctx, &csi.DeleteVolumeRequest{VolumeId: pv.Spec.CSI.VolumeHandle}); err != nil {
-		if status.Code(err) != codes.FailedPrecondition {
-			p.kit.Recorder.Eventf(pv, nil, corev1.EventTypeWarning, "VolumeFailedDelete", "Deleting", "%s", status.Convert(err).Message())
-		}
-		return err //nolint:wrapcheck // says what is wrong
-	}
-	return p.deleteVolumeObject(ctx, pv)
-}
-
-// deleteVolumeObject takes the volume off the cluster's records.
-func (p *Provisioner) deleteVolumeObject(ctx context.Context, pv *corev1.PersistentVolume) error {
-	client := p.kit.Client.CoreV1().PersistentVolumes()
-	if slices.Contains(pv.Finalizers, volumeFinalizer) {
-		next := pv.DeepCopy()
-		next.Finalizers = slices.DeleteFunc(next.Finalizers, func(f string) bool { return f == volumeFinalizer })
-		if _, err := client.Update(ctx, next, metav1.UpdateOptions{}); err != nil && !apierrors.IsNotFound(err) {
-			return fmt.Errorf("release volume %s: %w", pv.Name, err)
-		}
-	}
-	err := client.Delete(ctx, pv.Name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &pv.UID}})
-	if err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("delete volume %s: %w", pv.Name, err)
-	}
-	return nil
-}
-
 // EnsureClass creates the driver's object and the storage class skein-local in
-// a cluster that has neither. A class that somebody deleted later stays away. The
-// object's UID stands for the cluster in the volumes that are made from now on.
+// a cluster that has neither. A class that somebody deleted later stays away.
 func (p *Provisioner) EnsureClass(ctx context.Context) error {
 	client := p.kit.Client.StorageV1()
-	have, err := client.CSIDrivers().Get(ctx, DriverName, metav1.GetOptions{})
-	if err == nil {
-		p.driver.cluster.Store((*string)(&have.UID))
-		return nil
-	}
-	if !apierrors.IsNotFound(err) {
+	if _, err := client.CSIDrivers().Get(ctx, DriverName, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 		return err //nolint:wrapcheck // the caller says what it was for
 	}
 	classes, err := client.StorageClasses().List(ctx, metav1.ListOptions{})
@@ -171,13 +144,8 @@ func (p *Provisioner) EnsureClass(ctx context.Context) error {
 		return fmt.Errorf("create storage class: %w", err)
 	}
 	// Last: it says that the class has been made.
-	have, err = client.CSIDrivers().Create(ctx, driver, metav1.CreateOptions{})
-	if apierrors.IsAlreadyExists(err) { // another peer was first
-		have, err = client.CSIDrivers().Get(ctx, DriverName, metav1.GetOptions{})
-	}
-	if err != nil {
+	if _, err := client.CSIDrivers().Create(ctx, driver, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create CSIDriver: %w", err)
 	}
-	p.driver.cluster.Store((*string)(&have.UID))
 	return nil
 }

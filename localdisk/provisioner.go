@@ -7,13 +7,13 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	snapshots "github.com/kubernetes-csi/external-snapshotter/client/v8/clientset/versioned"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	storagelisters "k8s.io/client-go/listers/storage/v1"
@@ -24,7 +24,7 @@ import (
 )
 
 // Provisioner makes volumes on this node for claims that were scheduled to it,
-// lets them grow, and deletes them when their claims are gone. Every node has
+// lets them grow, and deletes them a grace period after their claims. Every node has
 // one; none does another's work unless that node has left the cluster.
 type Provisioner struct {
 	kit       component.Kit
@@ -42,9 +42,9 @@ type Provisioner struct {
 	// classChanged holds one value after a storage class came, changed or went.
 	classChanged chan struct{}
 
-	// orphans has the volumes without an object that names them, and since when. Only
-	// watchDisk uses it.
-	orphans map[string]time.Time
+	synced   atomic.Bool // the informers have been filled
+	released firstSeen
+	room     sync.Mutex // held while volumes are deleted for their room
 }
 
 // objectKey names a claim, or a volume when it has no namespace.
@@ -71,7 +71,7 @@ func NewProvisioner(kit component.Kit, all snapshots.Interface, d *Driver) (*Pro
 	}
 	core, storage := kit.Informers.Core().V1(), kit.Informers.Storage().V1()
 	return &Provisioner{
-		kit: kit, snapshots: all, driver: d, node: d.cfg.NodeID, orphans: map[string]time.Time{}, classChanged: make(chan struct{}, 1),
+		kit: kit, snapshots: all, driver: d, node: d.cfg.NodeID, classChanged: make(chan struct{}, 1),
 		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
 		nodes: core.Nodes().Lister(), classes: storage.StorageClasses().Lister(),
 		watched: []cache.SharedIndexInformer{
@@ -98,6 +98,7 @@ func (p *Provisioner) Run(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), synced...) {
 		return nil
 	}
+	p.synced.Store(true)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { p.watchDisk(ctx) })
@@ -123,6 +124,9 @@ func (p *Provisioner) eventHandler() cache.ResourceEventHandler {
 			}
 			if class, ok := obj.(*storagev1.StorageClass); ok {
 				p.enqueueObject(class)
+			}
+			if pv, ok := obj.(*corev1.PersistentVolume); ok {
+				p.enqueueObject(pv)
 			}
 			if n, ok := obj.(*corev1.Node); ok { // its volumes are somebody else's now
 				p.kit.Log.Debug("node has left, looking for its volumes", "node", n.Name)
@@ -229,11 +233,11 @@ func (p *Provisioner) syncClaim(ctx context.Context, key objectKey) error {
 	return p.createVolume(ctx, claim, class, nil)
 }
 
-// syncVolume deletes a volume that nobody claims any more, if it is this
-// node's or of a node that has left.
+// syncVolume reclaims a volume that nobody claims any more.
 func (p *Provisioner) syncVolume(ctx context.Context, key objectKey) error {
 	pv, err := p.volumes.Get(key.name)
 	if apierrors.IsNotFound(err) {
+		p.released.forgetVolume(key.name)
 		return nil
 	}
 	if err != nil {
@@ -244,43 +248,11 @@ func (p *Provisioner) syncVolume(ctx context.Context, key objectKey) error {
 			p.enqueueObject(c)
 		}
 	}
-	node := nodeOf(pv)
-	if node == p.node {
-		if err := p.driver.setRetained(handleOf(pv), pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain); err != nil {
-			return err
-		}
+	again, err := p.reclaimVolume(ctx, pv)
+	if again > 0 {
+		p.queue.AddAfter(key, again)
 	}
-	if !isDisposable(pv) && !isAbandoned(pv) {
-		return nil
-	}
-	_, err = p.nodes.Get(node)
-	left := apierrors.IsNotFound(err) && p.pickNode(string(pv.UID)) == p.node
-	if node != p.node && !left {
-		return nil
-	}
-	// Data hangs on the answer: the informer's is not enough.
-	pv, err = p.kit.Client.CoreV1().PersistentVolumes().Get(ctx, pv.Name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("read volume: %w", err)
-	}
-	switch {
-	case isAbandoned(pv): // its data stay on the disk, as its policy says
-		if !left { // the informer may have shown the policy before
-			if err := p.driver.setRetained(handleOf(pv), true); err != nil {
-				return err
-			}
-		}
-		return p.deleteVolumeObject(ctx, pv)
-	case !isDisposable(pv):
-		return nil
-	case left:
-		return p.deleteVolumeObject(ctx, pv)
-	default:
-		return p.deleteVolume(ctx, pv)
-	}
+	return err
 }
 
 // pickNode returns the node that does what is no particular node's work: the

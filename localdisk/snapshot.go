@@ -104,7 +104,7 @@ func (d *Driver) createCopy(path, volume string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := d.takeSpace(size, d.measureFree, func() error { return d.volumes.reserveCopy(volume, f) }); err != nil {
+	if err := d.takeSpace(size, "", func() error { return d.volumes.reserveCopy(volume, f) }); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil

@@ -190,7 +190,11 @@ func (p *Provisioner) takeSnapshot(ctx context.Context, c *snapshotv1.VolumeSnap
 		}
 		req.Parameters = withoutReserved(class.Parameters)
 	}
-	got, err := p.driver.CreateSnapshot(ctx, req)
+	var got *csi.CreateSnapshotResponse
+	err := p.retryWithRoom(ctx, func() (err error) {
+		got, err = p.driver.CreateSnapshot(ctx, req)
+		return err
+	})
 	return got.GetSnapshot(), err
 }
 

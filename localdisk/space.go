@@ -72,7 +72,8 @@ const groupPeriod = 10 * time.Minute
 func (d *Driver) measureCapacity() (int64, error) {
 	group := volumeGroup(d.cfg.VolumeGroup)
 	if group == "" {
-		return d.measureFree()
+		free, err := d.measureFree("")
+		return max(free, 0) / sizeUnit * sizeUnit, err
 	}
 	d.space.Lock()
 	defer d.space.Unlock()
@@ -93,12 +94,28 @@ func (d *Driver) forgetCapacity() {
 	d.groupAsked = time.Time{}
 }
 
-// measureFree returns how large a new file may be: what is free on the disk, less a
-// reserve and less what volumes and snapshots were promised and have no place for yet.
-func (d *Driver) measureFree() (int64, error) {
+// measureDisk returns how many bytes are free on the disk of the files, and how many volumes leave alone.
+func (d *Driver) measureDisk() (free, reserve int64, err error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(d.cfg.Dir, &fs); err != nil {
-		return 0, fmt.Errorf("read free space of %s: %w", d.cfg.Dir, err)
+		return 0, 0, fmt.Errorf("read free space of %s: %w", d.cfg.Dir, err)
+	}
+	if d.cfg.KeepFree != nil {
+		reserve = d.cfg.KeepFree(int64(fs.Blocks) * fs.Bsize) //nolint:gosec // no disk has 2^63 bytes
+	}
+	return int64(fs.Bavail) * fs.Bsize, reserve, nil //nolint:gosec // likewise
+}
+
+// measureFree returns how large a new volume in the group may be. For "" that is a file: it may have
+// what is free on the disk, less a reserve and less what volumes and snapshots were promised and
+// have no place for yet. That is negative where others have taken too much.
+func (d *Driver) measureFree(group volumeGroup) (int64, error) {
+	if group != "" {
+		return group.measureFree()
+	}
+	free, reserve, err := d.measureDisk()
+	if err != nil {
+		return 0, err
 	}
 	promised := int64(0)
 	for _, dir := range []imageDir{d.volumes, d.snapshots} {
@@ -120,24 +137,35 @@ func (d *Driver) measureFree() (int64, error) {
 			promised += max(size-placed, 0)
 		}
 	}
-	if d.cfg.KeepFree != nil {
-		promised += d.cfg.KeepFree(int64(fs.Blocks) * fs.Bsize) //nolint:gosec // no disk has 2^63 bytes
-	}
-	return max(int64(fs.Bavail)*fs.Bsize-promised, 0) / sizeUnit * sizeUnit, nil //nolint:gosec // likewise
+	return free - reserve - promised, nil
 }
 
-// takeSpace calls take if there is room for so many bytes where measure looks; two volumes
-// never count on the same space.
-func (d *Driver) takeSpace(size int64, measure func() (int64, error), take func() error) error {
+// takeSpace calls take if there is room for so many bytes in the group, or for "" on the disk of
+// the files; two volumes never count on the same space. Otherwise it returns a *noRoomError.
+func (d *Driver) takeSpace(size int64, group volumeGroup, take func() error) error {
 	d.space.Lock()
 	defer d.space.Unlock()
 	d.groupAsked = time.Time{}
-	free, err := measure()
+	free, err := d.measureFree(group)
 	if err != nil {
 		return err
 	}
 	if size > free {
-		return status.Errorf(codes.ResourceExhausted, "node %s has %d MiB left for volumes, %d MiB are wanted", d.cfg.NodeID, free>>20, size>>20)
+		return &noRoomError{node: d.cfg.NodeID, group: group, free: max(free, 0), wanted: size}
 	}
 	return take()
+}
+
+// noRoomError says that a volume or a snapshot does not fit.
+type noRoomError struct {
+	node         string
+	group        volumeGroup
+	free, wanted int64
+}
+
+func (e *noRoomError) Error() string { return e.GRPCStatus().Err().Error() }
+
+// GRPCStatus makes the error a status of CSI.
+func (e *noRoomError) GRPCStatus() *status.Status {
+	return status.Newf(codes.ResourceExhausted, "node %s has %d MiB left for volumes, %d MiB are wanted", e.node, e.free>>20, e.wanted>>20)
 }

@@ -11,7 +11,7 @@ conformance-storage: LABELS ?= !Alpha && !Disruptive && !/^Provider:/ && !/^Feat
 # Those of volume populators need programs of which there are no images here.
 conformance-storage: SKIP ?= any volume data source
 conformance-storage: build conformance-suite conformance-images $(CONFORMANCE)/images/storage.tar ## upstream's tests of volumes, ours and those of CSI drivers [FOCUS=regex] [PROCS=n]
-	$(CONFORMANCE_RUN) -storage-driver $(abspath tests/conformance/storage/driver.yaml) \
+	$(CONFORMANCE_RUN) -storage-driver $(abspath tests/conformance/storage/driver.yaml) -apply $(abspath tests/conformance/storage) \
 		-apply $(call SNAPSHOTTER_DIR,client/v8)/config/crd -apply $(call SNAPSHOTTER_DIR,v8)/deploy/kubernetes/snapshot-controller
 
 $(CONFORMANCE)/images/storage.tar: tests/conformance/storage/images.yaml $(CSI_PROGRAMS) $(ECOSYSTEM)/csidriver

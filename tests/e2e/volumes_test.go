@@ -56,7 +56,14 @@ func TestADatabaseFindsItsDataAfterItsMachineWasOff(t *testing.T) {
 	healthy(t)
 	t.Cleanup(func() {
 		kubectl(t, "delete", "pvc", "data-db-0", "--ignore-not-found")
-		eventually(t, "the volume is deleted with its claim", time.Minute, func() error {
+		eventually(t, "the volume says until when it is kept", time.Minute, func() error {
+			if all := kubectl(t, "get", "pv", "-o", "yaml"); !strings.Contains(all, "local.skein.dev/delete-after") {
+				return errors.New(all)
+			}
+			return nil
+		})
+		kubectl(t, "delete", "pv", "--all", "--wait=false")
+		eventually(t, "the volume is deleted", time.Minute, func() error {
 			if left := kubectl(t, "get", "pv", "-o", "name"); left != "" {
 				return errors.New(left)
 			}

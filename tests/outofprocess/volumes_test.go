@@ -126,6 +126,13 @@ func TestLocalVolumes(t *testing.T) {
 		}
 	}
 	endClaim(t, api.Admin, pv.Name)
+	servertest.Eventually(t, "the volume says until when it is kept", func() bool {
+		kept, err := api.Admin.CoreV1().PersistentVolumes().Get(t.Context(), pv.Name, metav1.GetOptions{})
+		return err == nil && kept.Annotations["local.skein.dev/delete-after"] != ""
+	})
+	_, err = os.Stat(filepath.Join(dir, "disks", pv.Name, "disk.img"))
+	check(t, err)
+	check(t, api.Admin.CoreV1().PersistentVolumes().Delete(t.Context(), pv.Name, metav1.DeleteOptions{}))
 	servertest.Eventually(t, "the volume is deleted with its data", func() bool {
 		_, err := api.Admin.CoreV1().PersistentVolumes().Get(t.Context(), pv.Name, metav1.GetOptions{})
 		left, _ := os.ReadDir(filepath.Join(dir, "disks"))

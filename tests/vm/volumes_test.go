@@ -33,6 +33,7 @@ func TestVMVolumesOfEachKind(t *testing.T) {
 			"try sh -c '[ $(skein exec writer -- df -m /local | tail -n 1 | tr -s \" \" | cut -d \" \" -f 2) -gt 100 ]'; try skein get pvc"},
 		{"read", "try skein delete pod writer --ignore-not-found; try skein apply --validate=false -f /reader.yaml; try sh -c 'skein get pod reader | grep 1/1'; try skein exec reader -- mount | grep -E ' /(nfs|iscsi|local) '"},
 		{"leave", "try skein delete pod reader --ignore-not-found; try sh -c '! iscsiadm -m session'; if iscsiadm -m node; then false; fi; " +
-			"if grep -E ' nfs4 |/dev/sd' /proc/mounts; then false; fi; try skein delete pvc local local-raw --ignore-not-found; try sh -c '! lvs --noheadings vg0 | grep skein-'"},
+			"if grep -E ' nfs4 |/dev/sd' /proc/mounts; then false; fi; try skein delete pvc local local-raw --ignore-not-found; " +
+			"try skein delete pv --all --wait=false; try sh -c '! lvs --noheadings vg0 | grep skein-'"},
 	})
 }

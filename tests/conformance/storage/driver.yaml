@@ -1,5 +1,5 @@
 # What upstream's tests "External Storage" are told of the mesh's own volumes.
-StorageClass: {FromExistingClassName: skein-local}
+StorageClass: {FromExistingClassName: skein-local-no-grace}
 SnapshotClass: {FromName: true}
 DriverInfo:
   Name: local.skein.dev

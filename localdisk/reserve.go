@@ -1,0 +1,73 @@
+package localdisk
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// discardLimit is the setting of a block device that switches its discards off at 0.
+const discardLimit = "discard_max_bytes"
+
+// queueSetting returns the file of one of the device's settings.
+func queueSetting(dev blockDevice, name string) string {
+	return filepath.Join("/sys/block", filepath.Base(dev.Name()), "queue", name)
+}
+
+// refuseDiscards keeps fstrim and mkfs from punching holes into the image of a loop device. Where
+// /sys cannot be written they still do, and reserveAll fills the holes.
+func refuseDiscards(dev blockDevice) { writeDiscardLimit(dev, []byte("0")) }
+
+// allowDiscards undoes refuseDiscards, which the kernel would keep for the device's next user.
+func allowDiscards(dev blockDevice) {
+	if most, err := os.ReadFile(queueSetting(dev, "discard_max_hw_bytes")); err == nil {
+		writeDiscardLimit(dev, most)
+	}
+}
+
+func writeDiscardLimit(dev blockDevice, limit []byte) {
+	if f, err := os.OpenFile(queueSetting(dev, discardLimit), os.O_WRONLY, 0); err == nil {
+		_, _ = f.Write(limit) // see refuseDiscards
+		_ = f.Close()
+	}
+}
+
+// reserveAll calls reserveAgain for all volumes. A loop device punches a hole also for a request
+// to write zeros, and ext4 makes such requests for hours after it was made or has grown.
+func (d *Driver) reserveAll() error {
+	all, err := d.volumes.listOwnImages()
+	for _, id := range all {
+		err = errors.Join(err, d.reserveAgain(id))
+	}
+	return err
+}
+
+// reserveAgain gives the holes in a volume's image their place on the disk back, unless that
+// has been taken by others. The volume may be in use: no byte of it changes.
+func (d *Driver) reserveAgain(id string) error {
+	path := d.volumes.pathOf(id)
+	if isLogical(path) || d.volumes.hasMark(id, sharedFile) {
+		return nil
+	}
+	size, placed, err := d.volumes.statImage(id)
+	if err != nil || placed >= size {
+		return err
+	}
+	d.space.Lock()
+	defer d.space.Unlock()
+	if free, err := d.measureFree(""); err != nil || free < 0 { // the holes count as taken
+		return err
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return fmt.Errorf("reserve space of volume %s: %w", id, err)
+	}
+	defer func() { _ = f.Close() }() // nothing was written
+	if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, size); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
+		return fmt.Errorf("reserve space of volume %s: %w", id, err)
+	}
+	return nil
+}
