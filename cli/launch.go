@@ -78,7 +78,7 @@ func (l *launch) run(ctx context.Context) error {
 		if slices.ContainsFunc(hint.Of(err), func(text string) bool { return strings.Contains(text, l.peer.DataDir) }) {
 			err = errors.New(err.Error()) // without the hint: the log that it names goes
 		}
-		return errors.Join(err, removePeer(context.WithoutCancel(ctx), l.peer, false))
+		return errors.Join(err, l.removePeer(context.WithoutCancel(ctx), l.peer, resetFlags{keepVolumes: true, now: true}))
 	}
 	runsOn := errors.Is(err, errNotReady)
 	if l.detach && (err == nil || runsOn) {
@@ -177,7 +177,18 @@ func lastWords(path string) string {
 	return strings.TrimPrefix(lines[len(lines)-1], "skein: ")
 }
 
-// stopPeer stops guard and daemon, and with all set containerd and the
+// stopAll stops the peer with containerd and the containers, which get their grace periods
+// unless now is set.
+func (c Config) stopAll(ctx context.Context, cfg daemon.Config, now bool) error {
+	if !now {
+		if err := daemon.StopPods(ctx, cfg, c.stepPrinter()); err != nil {
+			return err
+		}
+	}
+	return stopPeer(ctx, cfg, true)
+}
+
+// stopPeer stops guard and daemon, and with all set kills containerd and the
 // containers too. A peer that does not run is stopped.
 func stopPeer(ctx context.Context, cfg daemon.Config, all bool) error {
 	if !all {

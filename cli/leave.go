@@ -4,10 +4,9 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"os"
 	"os/signal"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -24,27 +23,32 @@ const leaveWithin = 2 * time.Minute
 
 func newStop(c Config) *cobra.Command {
 	var at ownPeerFlags
-	var all bool
+	var all, now bool
 	cmd := &cobra.Command{
 		Use:   "stop",
 		Short: "Stop this machine's peer; its containers go on",
 		Long: "stop ends the peer's daemon for a while. If it alone decides for the mesh, another peer " +
-			"takes that over before. Its containers go on, unless --all is given.",
+			"takes that over before. Its containers go on, unless --all is given: then they get their preStop hooks and grace periods, " +
+			"up to two minutes.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if now && !all {
+				return hint.Add(errors.New("--now: without --all no container is ended"), "add --all, or leave out --now")
+			}
 			cfg, err := at.loadPeer()
 			if err != nil {
 				return err
 			}
-			return c.stopOwnPeer(cmd.Context(), cfg, all)
+			return c.stopOwnPeer(cmd.Context(), cfg, all, now)
 		},
 	}
 	at.addFlag(cmd.Flags())
 	cmd.Flags().BoolVar(&all, "all", false, "end the containers and containerd too")
+	cmd.Flags().BoolVar(&now, "now", false, "with --all: kill the containers without their grace periods")
 	return cmd
 }
 
-func (c Config) stopOwnPeer(ctx context.Context, cfg daemon.Config, all bool) error {
+func (c Config) stopOwnPeer(ctx context.Context, cfg daemon.Config, all, now bool) error {
 	say, loss, next := c.stepPrinter(), "", "`skein start` starts it again"
 	// One that cannot be asked is stopped all the same: maybe that is why.
 	around, err := daemon.LookAround(ctx, cfg)
@@ -57,12 +61,14 @@ func (c Config) stopOwnPeer(ctx context.Context, cfg daemon.Config, all bool) er
 	if loss != "" {
 		say(loss)
 	}
-	if err := stopPeer(ctx, cfg, all); err != nil {
-		return err
-	}
 	state := "its containers run on"
 	if all {
-		state = "so have its containers"
+		state, err = "so have its containers", c.stopAll(ctx, cfg, now)
+	} else {
+		err = stopPeer(ctx, cfg, false)
+	}
+	if err != nil {
+		return err
 	}
 	if loss != "" {
 		state += "; " + judgeHandover(ctx, cfg)
@@ -83,10 +89,16 @@ func judgeHandover(ctx context.Context, cfg daemon.Config) string {
 	return strings.Join(after.Others, ", ") + " can change nothing until it is back"
 }
 
+// leaveFlags say how a peer leaves the mesh.
+type leaveFlags struct {
+	timeout time.Duration
+	force   bool
+	now     bool // containers that are left are killed
+}
+
 func newLeave(c Config) *cobra.Command {
 	var at ownPeerFlags
-	var timeout time.Duration
-	var force bool
+	var how leaveFlags
 	cmd := &cobra.Command{
 		Use:   "leave",
 		Short: "Take this machine's peer out of the mesh in order",
@@ -103,42 +115,47 @@ func newLeave(c Config) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := c.leaveMesh(cmd.Context(), cfg, around, timeout, force); err != nil {
+			reset := "`skein reset --yes` removes its data"
+			if volumes := daemon.DescribeVolumes(cmd.Context(), cfg); volumes != "" && around.CanLeave() == nil {
+				c.stepPrinter()("volumes that stay on this machine, where no pod can use them until it joins again: " + volumes)
+				reset = "`skein reset --yes --keep-volumes` removes its other data"
+			}
+			if err := c.leaveMesh(cmd.Context(), cfg, around, how); err != nil {
 				return err
 			}
-			c.stepPrinter()(fmt.Sprintf("%s has left the mesh; there remain: %s. `skein reset --yes` removes its data from here, `skein join` lets the machine in anew",
-				cfg.Name, strings.Join(around.Others, ", ")))
+			c.stepPrinter()(fmt.Sprintf("%s has left the mesh; there remain: %s. %s from here, `skein join` lets the machine in anew",
+				cfg.Name, strings.Join(around.Others, ", "), reset))
 			return nil
 		},
 	}
 	at.addFlag(cmd.Flags())
-	cmd.Flags().DurationVar(&timeout, "timeout", leaveWithin, "how long to wait for the mesh to let the peer go")
-	cmd.Flags().BoolVar(&force, "force", false, "end pods though a PodDisruptionBudget protects them")
+	cmd.Flags().DurationVar(&how.timeout, "timeout", leaveWithin, "how long to wait for the mesh to let the peer go")
+	cmd.Flags().BoolVar(&how.force, "force", false, "end pods though a PodDisruptionBudget protects them")
 	return cmd
 }
 
 // leaveMesh takes the peer out of the mesh and stops it with all its containers.
-func (c Config) leaveMesh(ctx context.Context, cfg daemon.Config, around *daemon.Surroundings, timeout time.Duration, force bool) error {
+func (c Config) leaveMesh(ctx context.Context, cfg daemon.Config, around *daemon.Surroundings, how leaveFlags) error {
 	if err := around.CanLeave(); err != nil {
 		return err
 	}
-	if around.Here == nil { // its pods cannot be ended in order, and other nodes will run them
+	if around.Here == nil { // its pods cannot be evicted, and other nodes will run them
 		if loss := around.Loss(); loss != "" { // its API may hang while it votes
 			return hint.Add(fmt.Errorf("%s does not answer, and stays as it is: %s", cfg.Name, loss),
 				"`skein stop && skein start --detach`, then say this again")
 		}
-		if err := stopPeer(ctx, cfg, true); err != nil {
+		if err := c.stopAll(ctx, cfg, how.now); err != nil {
 			return err
 		}
 	}
-	leaving, cancel := context.WithTimeout(ctx, timeout)
+	leaving, cancel := context.WithTimeout(ctx, how.timeout)
 	defer cancel()
 	leaving, stop := untilHangup(leaving)
 	defer stop()
-	if err := around.Leave(leaving, cfg, force, c.stepPrinter()); err != nil {
+	if err := around.Leave(leaving, cfg, how.force, c.stepPrinter()); err != nil {
 		return err
 	}
-	return stopPeer(ctx, cfg, true)
+	return c.stopAll(ctx, cfg, how.now)
 }
 
 // untilHangup ends ctx also when the terminal goes, as that of a broken SSH session
@@ -147,14 +164,19 @@ func untilHangup(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, syscall.SIGHUP)
 }
 
+// resetFlags say how a peer is removed from its machine.
+type resetFlags struct{ force, keepVolumes, now bool }
+
 func newReset(c Config) *cobra.Command {
 	var at ownPeerFlags
-	var yes, force bool
+	var yes bool
+	var how resetFlags
 	cmd := &cobra.Command{
 		Use:   "reset",
 		Short: "Remove the peer, its containers and all its data from this machine",
 		Long: "reset takes the peer out of the mesh, as `skein leave` does, and removes it and all its data from this machine. " +
-			"Of a cluster's only peer it removes the cluster.",
+			"Of a cluster's only peer it removes the cluster. The pods' volumes are deleted too, unless --keep-volumes is given. " +
+			"Files in the data directory that Skein did not make stay.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := at.loadPeer()
@@ -162,23 +184,42 @@ func newReset(c Config) *cobra.Command {
 				return err
 			}
 			around, err := daemon.LookAround(cmd.Context(), cfg)
-			if err != nil && !force {
+			if err != nil && !how.force {
 				return hint.Add(err, "`skein reset --yes --force` removes the peer without a look at the mesh")
 			}
+			volumes := daemon.DescribeVolumes(cmd.Context(), cfg)
 			if !yes {
-				what := describeReset(cfg, around)
-				if n := daemon.CountVolumes(cfg); n > 0 {
-					what += fmt.Sprintf("; and the data of pods' volumes (%d), of which there is no other copy", n)
-				}
-				return hint.Add(fmt.Errorf("reset removes %s", what), "add --yes to do it")
+				return explainReset(describeReset(cfg, around), volumes, how.keepVolumes)
 			}
-			return c.resetPeer(cmd.Context(), cfg, around, force)
+			switch {
+			case volumes == "":
+			case how.keepVolumes:
+				c.stepPrinter()("volumes that are kept: " + volumes)
+			default:
+				c.stepPrinter()("volumes that are deleted with the peer: " + volumes)
+			}
+			return c.resetPeer(cmd.Context(), cfg, around, how)
 		},
 	}
 	at.addFlag(cmd.Flags())
 	cmd.Flags().BoolVar(&yes, "yes", false, "do it")
-	cmd.Flags().BoolVar(&force, "force", false, "do it though the mesh cannot let the peer go, and may stop working without it")
+	cmd.Flags().BoolVar(&how.force, "force", false, "do it though the mesh cannot let the peer go, and may stop working without it")
+	cmd.Flags().BoolVar(&how.keepVolumes, "keep-volumes", false, "leave the pods' volumes on the disk, for when the machine joins again under the same name")
+	cmd.Flags().BoolVar(&how.now, "now", false, "kill the containers that are not evicted, without their grace periods")
 	return cmd
+}
+
+// explainReset returns the error of a reset without --yes: what it would remove.
+func explainReset(what, volumes string, keepVolumes bool) error {
+	switch {
+	case volumes == "":
+	case keepVolumes:
+		what += "; but not the pods' volumes: " + volumes
+	default:
+		return hint.Add(fmt.Errorf("reset removes %s; and the pods' volumes, of which there is no other copy: %s", what, volumes),
+			"add --yes to do it, and --keep-volumes to leave these on the disk")
+	}
+	return hint.Add(fmt.Errorf("reset removes %s", what), "add --yes to do it")
 }
 
 // describeReset says what a reset removes.
@@ -194,20 +235,23 @@ func describeReset(cfg daemon.Config, around *daemon.Surroundings) string {
 	return fmt.Sprintf("%s from the mesh, in which there remain: %s; and all its data in %s", cfg.Name, strings.Join(around.Others, ", "), cfg.DataDir)
 }
 
-func (c Config) resetPeer(ctx context.Context, cfg daemon.Config, around *daemon.Surroundings, force bool) error {
+func (c Config) resetPeer(ctx context.Context, cfg daemon.Config, around *daemon.Surroundings, how resetFlags) error {
 	state := "is gone from this machine"
 	if around != nil && around.Gone == nil && len(around.Others) > 0 {
-		switch err := c.leaveMesh(ctx, cfg, around, leaveWithin, force); {
+		switch err := c.leaveMesh(ctx, cfg, around, leaveFlags{timeout: leaveWithin, force: how.force, now: how.now}); {
 		case err == nil:
 			state = "has left the mesh and " + state
-		case !force:
+		case !how.force:
 			return refuseReset(around, err)
 		default:
 			state += "; the others have it on record: `skein remove " + cfg.Name + "` there"
 		}
 	}
-	if err := removePeer(ctx, cfg, true); err != nil {
+	if err := c.removePeer(ctx, cfg, how); err != nil {
 		return err
+	}
+	if remains := daemon.DescribeRemains(cfg); remains != "" {
+		c.stepPrinter()(remains)
 	}
 	c.stepPrinter()(fmt.Sprintf("%s %s. `skein join` makes the machine a peer again, `skein up` a new cluster", cfg.Name, state))
 	return nil
@@ -222,22 +266,18 @@ func refuseReset(around *daemon.Surroundings, why error) error {
 	return fmt.Errorf("nothing was removed: %w", hint.Append(why, "`skein reset --yes --force` removes it all the same"))
 }
 
-// removePeer stops the peer and removes it, its containers and its data, but the
-// pods' volumes only if that was asked for: there may be no other copy.
-func removePeer(ctx context.Context, cfg daemon.Config, withVolumes bool) error {
-	if err := stopPeer(ctx, cfg, true); err != nil {
+// removePeer stops the peer and removes it, its containers and its data.
+func (c Config) removePeer(ctx context.Context, cfg daemon.Config, how resetFlags) error {
+	if err := c.stopAll(ctx, cfg, how.now); err != nil {
 		return err
 	}
 	if err := daemon.Clean(ctx, cfg); err != nil {
 		return err
 	}
-	for _, path := range []string{cfg.Kubeconfig, cfg.StateDir} {
-		if err := daemon.RemoveTree(path); err != nil {
-			return fmt.Errorf("remove %s: %w", path, err)
-		}
+	if err := daemon.RemoveState(cfg); err != nil {
+		return err
 	}
-	_ = os.Remove(filepath.Dir(cfg.Kubeconfig)) // goes if it is empty
-	return daemon.RemoveData(cfg, withVolumes)
+	return daemon.RemoveData(cfg, !how.keepVolumes)
 }
 
 // makeRoom removes a peer that has left its mesh, or was removed from it, from dataDir,
@@ -252,5 +292,5 @@ func (c Config) makeRoom(ctx context.Context, dataDir string) error {
 		return err
 	}
 	c.stepPrinter()(fmt.Sprintf("removing what is left of the peer %s, which %s", old.Name, gone))
-	return removePeer(ctx, old, false)
+	return c.removePeer(ctx, old, resetFlags{keepVolumes: true})
 }

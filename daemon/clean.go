@@ -22,7 +22,7 @@ import (
 	"skein.dev/skein/network/nft"
 )
 
-// EndContainers ends all processes of the peer that c describes, containers
+// EndContainers kills all processes of the peer that c describes, containers
 // and their shims included, and takes down what they had mounted. The guard
 // and all that it started must have stopped.
 func EndContainers(ctx context.Context, c Config) error {
@@ -41,22 +41,7 @@ func EndContainers(ctx context.Context, c Config) error {
 	if err := unbindAgentDirs(c, volume.UnmountBelow); err != nil {
 		return errors.Join(errs, err)
 	}
-	return errors.Join(errs, volume.UnmountBelow(c.StateDir), unmountInside(c.DataDir), localdisk.DetachAll(c.volumesPath()))
-}
-
-// unmountInside unmounts what is below the folders of the data directory. A disk that is mounted
-// on one of them is the administrator's: without it the store or the volumes would seem lost.
-func unmountInside(dataDir string) error {
-	entries, err := os.ReadDir(dataDir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	for _, e := range entries {
-		if e.IsDir() {
-			err = errors.Join(err, volume.UnmountBelow(filepath.Join(dataDir, e.Name())))
-		}
-	}
-	return err
+	return errors.Join(errs, unmountOwn(c), localdisk.DetachAll(c.volumesPath()))
 }
 
 // endCgroups kills whatever is in a cgroup and below, in every hierarchy.

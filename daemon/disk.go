@@ -130,7 +130,7 @@ type record struct {
 func checkUnused(dataDir string) error {
 	old, err := loadRecord(dataDir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return checkNoCollision(dataDir)
 	}
 	if err != nil {
 		return err

@@ -155,6 +155,15 @@ const (
 func (n *node) endRemovedPeer(ctx context.Context) error {
 	f := &Farewell{Since: time.Now(), Removed: true}
 	if !n.APIOnly() {
+		// Those of a peer that others removed are killed at once: they may run twice.
+		if containers, err := findContainers(n.Config); err == nil && hasLeftByItself(n.DataDir) {
+			if err := containers.Stop(ctx); err != nil {
+				n.log.DebugContext(ctx, "not all containers have stopped in order", "err", err)
+			}
+			if ctx.Err() != nil { // `skein leave` has stopped the daemon, and goes on with them
+				return (&Farewell{Since: f.Since}).explainGone(n.record.Name)
+			}
+		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endWithin)
 		defer cancel()
 		if err := endCgroups(ctx, filepath.Join(n.CgroupParent, "kubepods")); err != nil {
@@ -165,6 +174,15 @@ func (n *node) endRemovedPeer(ctx context.Context) error {
 		n.log.WarnContext(ctx, "the next start has to ask again whether this is a peer", "err", err)
 	}
 	return f.explainGone(n.record.Name)
+}
+
+// hasLeftByItself reports whether `skein leave` has taken the peer in dataDir out, or is at its last step.
+func hasLeftByItself(dataDir string) bool {
+	if r, err := readLeaveRecord(dataDir); err == nil && r != nil && r.Final { // first: it goes after the farewell is written
+		return true
+	}
+	f, err := ReadFarewell(dataDir)
+	return err == nil && f != nil && !f.Removed
 }
 
 // membershipWithin bounds one question to the others whether this is a peer.

@@ -239,6 +239,9 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 	if n.exchange != nil {
 		c.ImagePeers, c.TakeImage, c.Metrics = imagePeers{n.exchange}, n.exchange.TakeImported, append(c.Metrics, n.exchange.Metrics())
 	}
+	if n.provision != nil {
+		c.RelieveDisk = func(ctx context.Context) { relieveDisk(ctx, n.provision, n.log) }
+	}
 	n.kubelet, err = kubelet.New(c)
 	return err
 }
@@ -278,6 +281,7 @@ func (n *node) nodeParts() []Part {
 		parts = append(parts,
 			Part{Name: "volumes", Run: n.runVolumes, Restart: true},         // before pods: the kubelet registers the driver
 			Part{Name: "provisioner", Run: n.runProvisioner, Restart: true}, // makes volumes for claims
+			orphansPart(n), // on the Node: volumes that no object names
 		)
 	}
 	if n.logs.recorder != nil {

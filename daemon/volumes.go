@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -107,37 +107,12 @@ func (c Config) listVolumeDirs() []string {
 	return slices.Compact([]string{filepath.Join(c.DataDir, volumesDir), filepath.Clean(c.volumesPath())})
 }
 
-// RemoveData removes the data directory of a peer that has ended, but the pods' volumes only
-// if that is asked for: there may be no other copy. A call that was cut off can be
-// repeated: what is left is that of a peer which is gone, up to the last file.
-func RemoveData(c Config, withVolumes bool) error {
-	_ = (&Farewell{Since: time.Now()}).write(c.DataDir) // where the disk is full, half a peer is left if this is cut off
-	var kept []string
-	for _, dir := range c.listVolumeDirs() { // they may be elsewhere, in whole or in part
-		if !withVolumes && localdisk.CountVolumes(dir) > 0 {
-			kept = append(kept, dir+"/")
-		} else if err := localdisk.DeleteAll(dir); err != nil {
-			return err
-		}
+// relieveDisk has volumes in their grace period give up their room. The node's status waits for
+// it, and without a quorum nothing can be deleted.
+func relieveDisk(ctx context.Context, p *localdisk.Provisioner, log *slog.Logger) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if err := p.RelieveDisk(ctx); err != nil {
+		log.DebugContext(ctx, "volumes of deleted claims not given up", "err", err)
 	}
-	entries, err := os.ReadDir(c.DataDir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("list data directory: %w", err)
-	}
-	names := make([]string, 0, len(entries))
-	for _, e := range entries {
-		last := e.Name() == goneFile || e.Name() == recordFile
-		holdsVolumes := slices.ContainsFunc(kept, func(dir string) bool { return strings.HasPrefix(dir, filepath.Join(c.DataDir, e.Name())+"/") })
-		if !last && !holdsVolumes {
-			names = append(names, e.Name())
-		}
-	}
-	// The farewell before the record: alone it would say of a new peer that it is gone.
-	for _, name := range append(names, goneFile, recordFile) {
-		if err := RemoveTree(filepath.Join(c.DataDir, name)); err != nil {
-			return fmt.Errorf("remove data of the peer: %w", err)
-		}
-	}
-	_ = os.Remove(c.DataDir) // stays if it holds volumes, or is a mount
-	return nil
 }

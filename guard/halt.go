@@ -45,7 +45,7 @@ func ServeHalt(ctx context.Context, stateDir string, stopPods func(context.Conte
 // their grace periods, their data are flushed while the network is still there, and then the guard
 // stops with all its processes. It stops even if the pods could not be stopped.
 func Halt(ctx context.Context, stateDir string) error {
-	podsErr := requestHalt(ctx, stateDir)
+	podsErr := HaltPods(ctx, stateDir)
 	if errors.Is(podsErr, fs.ErrNotExist) { // the peer runs no pods, or its daemon is of an older version
 		return Stop(ctx, stateDir, StopDaemon)
 	}
@@ -65,12 +65,15 @@ func Halt(ctx context.Context, stateDir string) error {
 	return fmt.Errorf("the daemon did not stop the pods, so they get no preStop hook or grace period: %w", podsErr)
 }
 
-func requestHalt(ctx context.Context, stateDir string) error {
+// HaltPods has the daemon stop the pods with their grace periods, and waits for that. This daemon
+// starts none again.
+func HaltPods(ctx context.Context, stateDir string) error {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", haltPath(stateDir))
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	if err := conn.SetDeadline(time.Now().Add(haltWithin)); err != nil {
 		return err
 	}

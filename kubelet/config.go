@@ -49,6 +49,9 @@ type Config struct {
 	LogDir string
 	// KeepLogs is called before log files of a pod are removed, and returns when they may be; may be nil.
 	KeepLogs func(context.Context, *corev1.Pod)
+	// RelieveDisk frees what the machine only keeps while it has room. It is called before a pod is
+	// evicted for disk space; may be nil.
+	RelieveDisk func(context.Context)
 	// LogLinksDir gets a link to the log of each container, by whose name log
 	// shippers tell pod, namespace and container; "" for none.
 	LogLinksDir string

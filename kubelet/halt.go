@@ -3,7 +3,6 @@ package kubelet
 import (
 	"context"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -58,7 +57,7 @@ func (k *Kubelet) haltGrace(pod *corev1.Pod) *time.Duration {
 // counts as terminated from then on, also after the boot.
 
 func (w *podWorker) interruptionMark(containerID string) string {
-	return filepath.Join(w.k.volumes.PodDir(w.uid), "interrupted-"+filepath.Base(containerID))
+	return shutdown.InterruptionMark(w.k.volumes.PodDir(w.uid), containerID)
 }
 
 // canSucceed reports whether an exit code of 0 can end a container of the pod for good.

@@ -39,6 +39,9 @@ func (r *evictionManager) reclaimResources(ctx context.Context, short []pressure
 	if signal.Condition() == corev1.NodeDiskPressure {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
+		if relieve := r.k.cfg.RelieveDisk; relieve != nil {
+			relieve(ctx)
+		}
 		if all, err := r.listImages(ctx); err == nil {
 			now := time.Now()
 			r.images.Record(all, now)

@@ -1,5 +1,5 @@
 // Package shutdown delays the machine's shutdown until the pods have ended in order
-// (upstream: graceful node shutdown).
+// (upstream: graceful node shutdown), and stops containers in order where no kubelet runs.
 //
 // Its invariant: the machine is never held for longer than the stages allow, and only
 // logind itself can say that it shuts down.

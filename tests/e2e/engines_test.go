@@ -82,7 +82,7 @@ func useExternalEngine(t *testing.T) (dir string) {
 	skein(t, onP3("skein", "stop", "--all")...)
 	t.Cleanup(func() {
 		skein(t, "lab", "heal")
-		skein(t, onP3("skein", "stop", "--all")...)
+		skein(t, onP3("skein", "stop", "--all", "--now")...)
 		skein(t, onP3("skein", "start", "--runtime-endpoint=", "--detach")...)
 		healthy(t)
 	})

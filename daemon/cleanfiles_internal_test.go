@@ -1,0 +1,77 @@
+package daemon
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"skein.dev/skein/tests/disk"
+)
+
+func makeEmptyFiles(t *testing.T, dir string, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestAResetRemovesOnlyThePeersOwnFiles(t *testing.T) {
+	root := t.TempDir()
+	c := Config{
+		DataDir: filepath.Join(root, "link"), StateDir: filepath.Join(root, "run"), Kubeconfig: filepath.Join(root, "link", "admin.yaml"),
+		CgroupParent: "/skein-test-none",
+	}
+	disk.Mount(t, filepath.Join(root, "data", "media", "usb"))
+	disk.Mount(t, filepath.Join(root, "run", "user"))
+	foreign := []string{"data/media/usb/film", "data/notes.txt", "data/raft.copy/log", "data/volumes/machine/disk.img", "run/sshd.pid", "run/user/bus"}
+	makeEmptyFiles(t, root, foreign...)
+	makeEmptyFiles(t, root, "data/peer.json", "data/.peer.json.123", "data/raft/log", "data/keys/ca.pem", "data/skein.log.1", "data/admin.yaml",
+		"data/volumes/pvc-1/disk.img", "run/guard.json", "run/runc/x")
+	if err := os.Symlink("data", c.DataDir); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := errors.Join(EndContainers(t.Context(), c), RemoveState(c), RemoveData(c, true)); err != nil {
+		t.Fatal(err)
+	}
+	var left []string
+	err := fs.WalkDir(os.DirFS(root), ".", func(path string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type().IsRegular() {
+			left = append(left, path)
+		}
+		return err
+	})
+	if diff := cmp.Diff(foreign, left); err != nil || diff != "" {
+		t.Errorf("files that are left (-want +got): %s, error %v", diff, err)
+	}
+	if got := DescribeRemains(c); !strings.HasSuffix(got, `: "media", "notes.txt", "raft.copy"`) { // through the link
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestANewPeerTakesNoFoldersOfOthersForItsOwn(t *testing.T) {
+	for rule, c := range map[string]struct {
+		files   []string
+		refused bool
+	}{
+		"other names do no harm":        {files: []string{"notes.txt", "volumes/pvc-1/disk.img"}},
+		"/var/lib has containerd":       {files: []string{"dpkg/status", "containerd/meta.db"}, refused: true},
+		"a home has keys":               {files: []string{"notes.txt", "keys/id_ed25519"}, refused: true},
+		"a peer has lost its store":     {files: []string{"notes.txt", "skein.log", "containerd/meta.db"}},
+		"an attempt has left a keyring": {files: []string{"notes.txt", "keys/ca-serving.pem"}},
+	} {
+		dir := t.TempDir()
+		makeEmptyFiles(t, dir, c.files...)
+		if err := checkUnused(dir); err != nil != c.refused {
+			t.Errorf("%s: got %v", rule, err)
+		}
+	}
+}

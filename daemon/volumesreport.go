@@ -1,0 +1,120 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/api/status"
+	"skein.dev/skein/localdisk"
+)
+
+// orphansPeriod is the time between two looks for volumes that no object names.
+const orphansPeriod = 30 * time.Second
+
+// orphansPart keeps the condition of the Node up to date that names such volumes.
+func orphansPart(n *node) Part {
+	return Part{Name: "orphans", Run: func(ctx context.Context) error {
+		for wait := time.Second; sleep.For(ctx, wait) == nil; wait = min(2*wait, orphansPeriod) {
+			if err := writeOrphans(ctx, n); err != nil {
+				n.log.DebugContext(ctx, "cannot tell of orphaned volumes yet", "err", err)
+			}
+		}
+		return nil
+	}}
+}
+
+func writeOrphans(ctx context.Context, n *node) error {
+	own, err := n.informers.Core().V1().Nodes().Lister().Get(n.Name)
+	if err != nil {
+		return fmt.Errorf("read own node: %w", err)
+	}
+	ids, err := n.provision.ListOrphans()
+	if err != nil {
+		return err
+	}
+	want := []corev1.NodeCondition{describeOrphans(ids, n.volumesPath(), time.Now())}
+	if showsAlready(own.Status.Conditions, want) {
+		return nil
+	}
+	patch, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": want}})
+	if err != nil {
+		return fmt.Errorf("encode condition: %w", err)
+	}
+	if _, err := n.client.CoreV1().Nodes().PatchStatus(ctx, own.Name, patch); err != nil {
+		return fmt.Errorf("write condition of own node: %w", err)
+	}
+	return nil
+}
+
+// describeOrphans returns the condition of a Node that has these orphaned volumes in dir.
+func describeOrphans(ids []string, dir string, now time.Time) corev1.NodeCondition {
+	c := corev1.NodeCondition{
+		Type: status.OrphanedVolumes, Status: corev1.ConditionFalse, Reason: "AllNamed", Message: "every volume on the disk has a PersistentVolume",
+		LastHeartbeatTime: metav1.NewTime(now), LastTransitionTime: metav1.NewTime(now),
+	}
+	if len(ids) > 0 {
+		c.Status, c.Reason = corev1.ConditionTrue, "NoPersistentVolume"
+		c.Message = fmt.Sprintf("volumes without a PersistentVolume are kept in %s until you adopt or delete them (docs/storage.md): %s", dir, joinSome(ids))
+	}
+	return c
+}
+
+// DescribeVolumes names the volumes and snapshots on the disk of the peer, "" if it has none.
+// Volumes go by their claims if the peer answers.
+func DescribeVolumes(ctx context.Context, c Config) string {
+	var parts []string
+	var claims map[string]string
+	for _, dir := range c.listVolumeDirs() {
+		names, snapshots, err := localdisk.ListVolumes(dir)
+		if err != nil {
+			names = []string{"all"}
+		}
+		if len(names) > 0 && claims == nil {
+			claims = findClaimNames(ctx, c)
+		}
+		for i, id := range names {
+			if claim := claims[id]; claim != "" {
+				names[i] = claim
+			}
+		}
+		if names = append(names, snapshots...); len(names) > 0 {
+			parts = append(parts, joinSome(names)+" in "+dir)
+		}
+	}
+	return strings.Join(parts, "; ")
+}
+
+// findClaimNames returns the claims of local volumes by the volumes' ids, as far as the peer tells them.
+func findClaimNames(ctx context.Context, c Config) map[string]string {
+	out := map[string]string{}
+	cfg, err := clientcmd.BuildConfigFromFlags("", c.Kubeconfig)
+	if err != nil {
+		return out
+	}
+	client, err := kubernetes.NewForConfig(cfg)
+	if err != nil {
+		return out
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusWithin)
+	defer cancel()
+	all, err := client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{ResourceVersion: asOfAny})
+	if err != nil {
+		return out
+	}
+	for i := range all.Items {
+		pv := &all.Items[i]
+		if csi, claim := pv.Spec.CSI, pv.Spec.ClaimRef; csi != nil && csi.Driver == localdisk.DriverName && claim != nil && pv.Status.Phase == corev1.VolumeBound {
+			out[csi.VolumeHandle] = claim.Namespace + "/" + claim.Name
+		}
+	}
+	return out
+}
