@@ -77,6 +77,7 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 		}
 	}
 	printFirewalls(w, m.Machines())
+	printOrphans(w, m.Peers)
 	return printConcerns(w, m, now)
 }
 
