@@ -110,6 +110,7 @@ func (c Config) requestAccountKeys(ctx context.Context, out output, verb, id, do
 }
 
 func printAccountKeys(w io.Writer, list tokenkey.List) {
+	escapeFields(&list)
 	_, _ = fmt.Fprintln(w, "ID\tCREATED\tUSE")
 	for _, k := range list.Keys {
 		created, use := "with the cluster", "checks"

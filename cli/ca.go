@@ -172,6 +172,7 @@ func (c Config) askRotation(ctx context.Context, verb, theft string) (*rotation.
 
 func (c Config) printAuthorities(out output, s *rotation.Status) error {
 	return out.writeResult(c.Streams.Out, s, func(w io.Writer) {
+		escapeFields(s)
 		_, _ = fmt.Fprintln(w, "AUTHORITY\tEXPIRES\tUSE\tID")
 		for _, a := range s.Authorities {
 			use := "trusted"

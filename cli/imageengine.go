@@ -84,7 +84,7 @@ func writeImages(w io.Writer, images []engine.Image) {
 		if names == "" {
 			names = "<none>"
 		}
-		_, _ = fmt.Fprintf(w, "%s\t%s\t%s\n", names, id[:min(12, len(id))], units.HumanSize(float64(i.Size)))
+		_, _ = fmt.Fprintf(w, "%s\t%s\t%s\n", escapeField(names), id[:min(12, len(id))], units.HumanSize(float64(i.Size)))
 	}
 }
 

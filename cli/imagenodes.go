@@ -68,7 +68,7 @@ func (c Config) importThrough(ctx context.Context, cfg *rest.Config, images io.R
 			took++
 			continue
 		}
-		_, _ = fmt.Fprintf(c.Streams.ErrOut, "%s gets them when a pod there wants them: %v\n", nodes.Items[i].Name, err)
+		_, _ = fmt.Fprintf(c.Streams.ErrOut, "%s gets them when a pod there wants them: %s\n", nodes.Items[i].Name, escapeField(err.Error()))
 	}
 	_, _ = fmt.Fprintf(c.Streams.ErrOut, "imported on %d of %d nodes\n", took, len(nodes.Items))
 	return names, nil

@@ -156,6 +156,7 @@ func newLinkList(c Config) *cobra.Command {
 
 // printLinks writes a table of the links to a tabwriter, whose Flush tells of errors, and their troubles.
 func printLinks(w io.Writer, all status.Links, now time.Time) {
+	escapeFields(&all)
 	_, _ = fmt.Fprintln(w, "LINK\tSTATE\tSINCE\tMACHINES\tPODS\tTHROUGH")
 	for _, l := range all.Links {
 		machines := "-"
@@ -234,7 +235,7 @@ func (c Config) addLinkedContexts(ctx context.Context, to *clientcmdapi.Config, 
 		var access clusterset.UserAccess
 		request := clusterset.UserRequest{Link: l.Name, User: user.name, PublicKey: public, TTL: time.Duration(user.ttl)}
 		if err := c.askMesh(ctx, postJSON(clusterset.UserPath, request, "certificate of "+l.Name), &access); err != nil {
-			_, _ = fmt.Fprintf(c.Streams.ErrOut, "warning: no context for %s: %v\n", l.Name, err)
+			_, _ = fmt.Fprintf(c.Streams.ErrOut, "warning: no context for %s: %s\n", l.Name, escapeField(err.Error()))
 			continue
 		}
 		name := nameContext(l.Name)

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -10,8 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -147,17 +144,15 @@ func (s *logSearch) listParameters(flags *pflag.FlagSet, args []string, now time
 
 // writeResult prints each line after its time and writer, unless --timestamps or --prefix are false.
 func (s *logSearch) writeResult(c Config, flags *pflag.FlagSet, result logsearch.Result) error {
-	w := bufio.NewWriter(c.Streams.Out) // it keeps the first error for Flush
 	if s.out.format != "" {
-		var encoded bytes.Buffer
+		var encoded strings.Builder
 		if err := s.out.writeResult(&encoded, result, nil); err != nil {
 			return err
 		}
-		for line := range strings.Lines(encoded.String()) { // encoding/json lets DEL and the C1 controls pass
-			_, _ = fmt.Fprintln(w, escapeControls(strings.TrimSuffix(line, "\n")))
-		}
-		return w.Flush()
+		_, err := fmt.Fprint(c.Streams.Out, escapeText(encoded.String())) // YAML lets the controls of direction pass
+		return err
 	}
+	w := bufio.NewWriter(c.Streams.Out) // it keeps the first error for Flush
 	isOn := func(name string) bool { return !flags.Changed(name) || flags.Lookup(name).Value.String() == "true" }
 	for _, l := range result.Lines {
 		var fields []string
@@ -182,17 +177,4 @@ func nameWriter(l logsearch.Line) string {
 		return fmt.Sprintf("[%s about %s/%s/%s]", l.Stream, l.Namespace, l.Pod, l.Container)
 	}
 	return fmt.Sprintf("[%s/%s/%s]", l.Namespace, l.Pod, l.Container)
-}
-
-// escapeControls writes what a terminal would obey, or would reorder the text by, as JSON does: \u001b.
-func escapeControls(text string) string {
-	var safe []byte
-	for _, r := range text {
-		if r != '\t' && unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp) {
-			safe = fmt.Appendf(safe, `\u%04x`, r)
-		} else {
-			safe = utf8.AppendRune(safe, r)
-		}
-	}
-	return string(safe)
 }

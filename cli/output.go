@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strings"
 	"text/tabwriter"
 
 	"github.com/spf13/pflag"
@@ -31,9 +32,12 @@ func (o *output) checkFormat() error {
 func (o *output) writeResult(w io.Writer, v any, table func(io.Writer)) error {
 	switch o.format {
 	case "json":
-		enc := json.NewEncoder(w)
-		enc.SetIndent("", "  ")
-		return enc.Encode(v)
+		text, err := json.MarshalIndent(v, "", "  ")
+		if err != nil {
+			return fmt.Errorf("write json: %w", err)
+		}
+		_, err = fmt.Fprintln(w, escapeText(string(text))) // the encoder lets DEL and the C1 controls pass; the values stay the same
+		return err
 	case "yaml":
 		text, err := yaml.Marshal(v)
 		if err != nil {
@@ -45,7 +49,12 @@ func (o *output) writeResult(w io.Writer, v any, table func(io.Writer)) error {
 	if err := o.checkFormat(); err != nil {
 		return err
 	}
-	tw := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	var text strings.Builder
+	tw := tabwriter.NewWriter(&text, 0, 0, 3, ' ', 0)
 	table(tw)
-	return tw.Flush()
+	if err := tw.Flush(); err != nil {
+		return err
+	}
+	_, err := io.WriteString(w, escapeText(text.String()))
+	return err
 }

@@ -141,7 +141,7 @@ func newJoin(c Config) *cobra.Command {
 			if err := c.makeRoom(cmd.Context(), p.config.DataDir); err != nil {
 				return err
 			}
-			in := daemon.Invitation{Address: args[0], Token: token, Say: func(line string) { _, _ = fmt.Fprintln(c.Streams.ErrOut, "warning: "+line) }}
+			in := daemon.Invitation{Address: args[0], Token: token, Say: func(line string) { _, _ = fmt.Fprintln(c.Streams.ErrOut, "warning: "+escapeText(line)) }}
 			if err := daemon.Join(cmd.Context(), p.config, in, time.Now()); err != nil {
 				return err
 			}

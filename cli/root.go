@@ -187,17 +187,17 @@ func meshCommands(c Config) []*cobra.Command {
 func (c Config) printError(err error) {
 	w := c.Streams.ErrOut
 	line := strings.ReplaceAll(strings.TrimSpace(err.Error()), "\n", "; ")
-	_, _ = fmt.Fprintf(w, "skein: %s\n", c.spellCommands(line))
+	_, _ = fmt.Fprintf(w, "skein: %s\n", escapeControls(c.spellCommands(line)))
 	hints := hint.Of(err)
 	if file, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(file, fs.ErrPermission) && len(hints) == 0 {
 		hints = []string{"run it with sudo"}
 	}
 	for _, text := range hints {
-		_, _ = fmt.Fprintf(w, "hint: %s\n", c.spellCommands(text))
+		_, _ = fmt.Fprintf(w, "hint: %s\n", escapeText(c.spellCommands(text)))
 	}
 }
 
 // stepPrinter returns a function that prints a line to stderr.
 func (c Config) stepPrinter() func(string) {
-	return func(line string) { _, _ = fmt.Fprintln(c.Streams.ErrOut, c.spellCommands(line)) }
+	return func(line string) { _, _ = fmt.Fprintln(c.Streams.ErrOut, escapeText(c.spellCommands(line))) }
 }

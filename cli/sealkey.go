@@ -49,6 +49,7 @@ func (c Config) newSealKeyVerb(use, short, verb, done string) *cobra.Command {
 }
 
 func printSealKeys(w io.Writer, list sealkey.List) {
+	escapeFields(&list)
 	_, _ = fmt.Fprintln(w, "ID\tCREATED\tUSE\tVALUES")
 	for _, k := range list.Keys {
 		created, use := "with the cluster", "opens"

@@ -29,6 +29,7 @@ func newSettingList(c Config) *cobra.Command {
 				return err
 			}
 			return out.writeResult(c.Streams.Out, list.Settings, func(w io.Writer) {
+				escapeFields(&list)
 				_, _ = fmt.Fprintln(w, "NAME\tVALUE\tDEFAULT\tMEANING")
 				for _, s := range list.Settings {
 					_, _ = fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", s.Name, s.Value, s.Default, s.Meaning)

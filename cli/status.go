@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"k8s.io/cli-runtime/pkg/printers"
 	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/hint"
@@ -137,7 +136,7 @@ type statusView struct {
 	config Config
 }
 
-// renderStatus returns the view of m, and whether all that it shows is well.
+// renderStatus returns the view of m, and whether all that it shows is well. For text it escapes the fields of m in place.
 func (v statusView) renderStatus(m *status.Mesh, now time.Time) (text []byte, healthy bool, err error) {
 	var out bytes.Buffer
 	healthy = m.Healthy
@@ -155,6 +154,7 @@ func (v statusView) renderStatus(m *status.Mesh, now time.Time) (text []byte, he
 		err := v.flags.form.writeResult(&out, result, nil)
 		return out.Bytes(), healthy, err
 	}
+	escapeFields(m) // workers say themselves which version they run, and how their nodes are
 	if err := show(); err != nil {
 		return nil, false, err
 	}
@@ -163,6 +163,5 @@ func (v statusView) renderStatus(m *status.Mesh, now time.Time) (text []byte, he
 			return nil, false, err
 		}
 	}
-	// Workers say themselves which version they run, and how their nodes are.
-	return []byte(printers.EscapeTerminal(v.config.spellCommands(out.String()))), healthy, nil
+	return []byte(escapeText(v.config.spellCommands(out.String()))), healthy, nil
 }

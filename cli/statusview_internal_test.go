@@ -87,7 +87,7 @@ func TestNoMachineWritesToTheTerminalOfWhoAsksForTheStatus(t *testing.T) {
 	m.Peers[1].Version = "v1\x1b]52;c;cm0gLXJm\a"
 	for _, view := range []statusView{{}, {peer: m.Peers[1].Name}} {
 		got, _, err := view.renderStatus(m, now)
-		if err != nil || bytes.Contains(got, []byte("\x1b")) || !bytes.Contains(got, []byte("v1^[]52")) {
+		if err != nil || bytes.Contains(got, []byte("\x1b")) || !bytes.Contains(got, []byte(`v1\u001b]52`)) {
 			t.Errorf("%v: %q", err, got)
 		}
 	}

@@ -125,6 +125,7 @@ func newTokenList(c Config) *cobra.Command {
 			}
 			rows := tokenRows(list, time.Now())
 			return out.writeResult(c.Streams.Out, rows, func(w io.Writer) {
+				escapeFields(rows)
 				_, _ = fmt.Fprintln(w, "ID\tEXPIRES\tUSES\tJOINED")
 				for _, r := range rows {
 					expires := r.Expires.Format(time.RFC3339)

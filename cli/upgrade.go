@@ -90,7 +90,7 @@ func (c Config) upgradeMesh(ctx context.Context, f upgradeFlags) error {
 	results := listUnchanged(s, plan)
 	say := c.stepPrinter()
 	for _, name := range plan.Absent {
-		say(fmt.Sprintf("%s is left out: %s. Install the program there by hand, then `skein stop && skein start --detach`", name, s.Silence[name]))
+		say(fmt.Sprintf("%s is left out: %s. Install the program there by hand, then `skein stop && skein start --detach`", name, escapeField(s.Silence[name])))
 	}
 	if len(plan.Steps) == 0 {
 		say("nothing to do: the peers run " + strings.Join(listVersions(results), " and "))
@@ -187,6 +187,7 @@ func listVersions(results []upgrade.Result) []string {
 
 func (c Config) writeUpgrade(form output, results []upgrade.Result) error {
 	return form.writeResult(c.Streams.Out, results, func(w io.Writer) {
+		escapeFields(results)
 		_, _ = fmt.Fprintln(w, "PEER\tFROM\tTO\tOUTCOME\tTOOK")
 		for _, r := range results {
 			took := "-"
