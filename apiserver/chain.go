@@ -46,6 +46,7 @@ func (s *Server) buildHandlerChain(api http.Handler, c *genericapiserver.Config)
 	h := withFence(s.fastPath.wrapHandler(s.serveOpenAPI(s.refuseCustomProtobuf(api, c.Serializer))))
 	h = s.checkPatchedQuantities(h, c.Serializer, c.MaxRequestBodyBytes)
 	h = compress.Lists(oldversions.Convert(h, s.objects, c.Serializer, c.MaxRequestBodyBytes))
+	h = s.limitYAMLAliases(h, c.Serializer, c.MaxRequestBodyBytes)
 	h = genericapifilters.WithAuthorization(h, c.Authorization.Authorizer, c.Serializer)
 	h = s.withSelfAuthorizingHandlers(h)
 	s.fairness = fairness.New(fairness.Config{
