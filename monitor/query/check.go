@@ -31,7 +31,7 @@ func parseChecked(expr string, when span) (parser.Expr, error) {
 	if len(expr) > maxLength {
 		return nil, fmt.Errorf("the query is longer than %d bytes", maxLength)
 	}
-	if err := checkMatchers(expr); err != nil {
+	if err := cmp.Or(checkNesting(expr), checkMatchers(expr)); err != nil {
 		return nil, err
 	}
 	parsed, err := newParser().ParseExpr(expr)
