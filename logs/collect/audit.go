@@ -24,14 +24,14 @@ type Audit struct {
 
 	mu       sync.Mutex // guards the fields below
 	waiting  record.Batch
-	limiters map[string]*limiter // by user: who floods loses only his own lines
+	limiters limiters // by user
 	written  uint64
 }
 
 // NewAudit returns a collector that holds what it is given until it runs.
 func NewAudit(node member.Name) *Audit {
 	return &Audit{
-		stream: &record.Stream{Source: logsearch.Audit, Node: string(node)}, wake: make(chan struct{}, 1), limiters: map[string]*limiter{},
+		stream: &record.Stream{Source: logsearch.Audit, Node: string(node)}, wake: make(chan struct{}, 1), limiters: limiters{},
 	}
 }
 
@@ -41,14 +41,10 @@ func (a *Audit) Write(line []byte) (int, error) {
 	defer a.mu.Unlock()
 	a.written++
 	l := record.Line{Stream: a.stream, Time: time.Now().UnixNano(), ID: a.written, Text: bytes.TrimSuffix(line, []byte{'\n'})}
-	user := findUser(line)
-	if a.limiters[user] == nil {
-		a.limiters[user] = &limiter{}
-	}
-	if a.waiting.Size() >= maxAuditBytes {
-		a.limiters[user].countDropped(l)
+	if m := a.limiters.findLimiter(findUser(line)); a.waiting.Size() >= maxAuditBytes {
+		m.countDropped(l)
 	} else {
-		a.limiters[user].addLine(&a.waiting, l)
+		m.addLine(&a.waiting, l)
 	}
 	select {
 	case a.wake <- struct{}{}:
@@ -90,17 +86,10 @@ func (a *Audit) storeWaiting(s *store.Store, noteDropped bool) bool {
 		return true
 	}
 	a.mu.Lock()
-	hasDropped := false
-	for user, m := range a.limiters {
-		if noteDropped {
-			m.noteDropped(&a.waiting)
-		}
-		if m.dropped > 0 {
-			hasDropped = true
-		} else if time.Since(time.Unix(0, m.lastTime)) > burstBytes/bytesPerSecond*time.Second {
-			delete(a.limiters, user) // it is full again
-		}
+	if noteDropped {
+		a.limiters.noteDropped(&a.waiting)
 	}
+	hasDropped := a.limiters.forgetIdle()
 	lines := a.waiting
 	a.waiting = record.Batch{}
 	a.mu.Unlock()

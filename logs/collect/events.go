@@ -23,11 +23,12 @@ const eventsMark = "events"
 
 // RecordEvents records each event of the cluster, and each repetition, until ctx ends. Every peer
 // makes the same line of one, which searches show once. It is a bare watch: an informer would hold
-// all events of the last hour.
+// all events of the last hour. A namespace may record as much as a container.
 func RecordEvents(ctx context.Context, c Config, client kubernetes.Interface, s *store.Store) {
+	byNamespace := limiters{}
 	for from := "0"; ; {
 		var err error
-		if from, err = watchEvents(ctx, c, client, s, from); err != nil && ctx.Err() == nil {
+		if from, err = watchEvents(ctx, eventRecorder{c, s, byNamespace}, client, from); err != nil && ctx.Err() == nil {
 			c.Log.DebugContext(ctx, "the watch of events has ended", "err", err)
 		}
 		if sleep.For(ctx, settleAfter) != nil {
@@ -38,8 +39,8 @@ func RecordEvents(ctx context.Context, c Config, client kubernetes.Interface, s 
 
 // watchEvents records until the watch ends, and returns where the next one begins. From "0" it
 // gets all events that exist first, in any order.
-func watchEvents(ctx context.Context, c Config, client kubernetes.Interface, s *store.Store, from string) (string, error) {
-	if err := s.MakeRoom(c.Node); err != nil {
+func watchEvents(ctx context.Context, r eventRecorder, client kubernetes.Interface, from string) (string, error) {
+	if err := r.store.MakeRoom(r.cfg.Node); err != nil {
 		return from, err
 	}
 	w, err := client.CoreV1().Events(metav1.NamespaceAll).Watch(ctx, metav1.ListOptions{ResourceVersion: from})
@@ -48,9 +49,22 @@ func watchEvents(ctx context.Context, c Config, client kubernetes.Interface, s *
 	}
 	defer w.Stop()
 	defer context.AfterFunc(ctx, w.Stop)()
-	recorded, _ := strconv.ParseUint(s.Mark(c.Node, eventsMark), 10, 64) // none: 0
+	recorded, _ := strconv.ParseUint(r.store.Mark(r.cfg.Node, eventsMark), 10, 64) // none: 0
 	newest := recorded
-	for change := range w.ResultChan() {
+	settled := time.After(settleAfter) // nil while no event has come since
+	for {
+		var change watch.Event
+		var isOpen bool
+		select {
+		case <-settled:
+			settled = nil
+			r.noteDropped()
+			continue
+		case change, isOpen = <-w.ResultChan():
+		}
+		if !isOpen {
+			return from, nil
+		}
 		e, ok := change.Object.(*corev1.Event)
 		if !ok {
 			return "0", fmt.Errorf("watch events: %v", change.Object)
@@ -59,19 +73,46 @@ func watchEvents(ctx context.Context, c Config, client kubernetes.Interface, s *
 		if change.Type == watch.Deleted || l.ID <= recorded {
 			continue
 		}
-		if err := s.MakeRoom(c.Node); err != nil {
-			return "0", err
-		}
-		if namespace, err := c.Namespaces.Get(e.Namespace); err == nil {
-			l.Stream.NamespaceUID = keepName(string(namespace.UID))
-		}
-		var lines record.Batch
-		lines.Add(l)
 		newest = max(newest, l.ID)
 		from = strconv.FormatUint(newest, 10)
-		s.Append(c.Node, &lines, store.Marks{eventsMark: from})
+		if err := r.recordLine(e.Namespace, l, from); err != nil {
+			return "0", err
+		}
+		if settled == nil {
+			settled = time.After(settleAfter)
+		}
 	}
-	return from, nil
+}
+
+// eventRecorder puts the lines of events into the store, within the rate of their namespace.
+type eventRecorder struct {
+	cfg         Config
+	store       *store.Store
+	byNamespace limiters
+}
+
+// recordLine records or drops l, and sets the mark. The rate goes by this peer's clock: the writer of
+// an event chooses its time.
+func (r eventRecorder) recordLine(namespace string, l record.Line, mark string) error {
+	if err := r.store.MakeRoom(r.cfg.Node); err != nil {
+		return err
+	}
+	if found, err := r.cfg.Namespaces.Get(namespace); err == nil {
+		l.Stream.NamespaceUID = keepName(string(found.UID))
+	}
+	var lines record.Batch
+	r.byNamespace.findLimiter(namespace).addLineAt(&lines, l, time.Now().UnixNano())
+	r.store.Append(r.cfg.Node, &lines, store.Marks{eventsMark: mark})
+	return nil
+}
+
+// noteDropped records how many events were dropped. Without room that waits for the next event.
+func (r eventRecorder) noteDropped() {
+	if r.byNamespace.forgetIdle() && r.store.MakeRoom(r.cfg.Node) == nil {
+		var lines record.Batch
+		r.byNamespace.noteDropped(&lines)
+		r.store.Append(r.cfg.Node, &lines, nil)
+	}
 }
 
 // describeEvent returns the line of an event, in the words of `kubectl events`. Its time is the

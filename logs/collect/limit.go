@@ -25,11 +25,14 @@ type limiter struct {
 
 // addLine adds l to the batch unless it exceeds the limit. After a line that does, all are dropped
 // for a second, and then one line tells how many.
-func (m *limiter) addLine(to *record.Batch, l record.Line) {
-	if passed := time.Duration(l.Time - m.lastTime); passed > 0 || passed < -time.Minute { // stdout and stderr overtake each other; a clock jumps
-		m.used, m.lastTime = max(0, m.used-max(0, passed.Seconds())*bytesPerSecond), l.Time
+func (m *limiter) addLine(to *record.Batch, l record.Line) { m.addLineAt(to, l, l.Time) }
+
+// addLineAt is addLine for a line whose own time cannot be trusted.
+func (m *limiter) addLineAt(to *record.Batch, l record.Line, at int64) {
+	if passed := time.Duration(at - m.lastTime); passed > 0 || passed < -time.Minute { // stdout and stderr overtake each other; a clock jumps
+		m.used, m.lastTime = max(0, m.used-max(0, passed.Seconds())*bytesPerSecond), at
 	}
-	cost := float64(len(l.Text) + lineCost)
+	cost := float64(min(len(l.Text), record.MaxText) + lineCost)
 	if m.used+cost > burstBytes || m.dropped > 0 && m.used > burstBytes-bytesPerSecond {
 		m.countDropped(l)
 		return
@@ -55,4 +58,33 @@ func (m *limiter) noteDropped(to *record.Batch) {
 	note.Stream, note.Text = &stream, fmt.Appendf(nil, "%d lines dropped: more than %d KiB a second", m.dropped, bytesPerSecond>>10)
 	to.Add(note)
 	m.dropped = 0
+}
+
+// limiters holds the limiter of each writer, so that one who floods loses only their own lines.
+type limiters map[string]*limiter
+
+func (all limiters) findLimiter(writer string) *limiter {
+	if all[writer] == nil {
+		all[writer] = &limiter{}
+	}
+	return all[writer]
+}
+
+// noteDropped adds the lines that tell of dropped ones.
+func (all limiters) noteDropped(to *record.Batch) {
+	for _, m := range all {
+		m.noteDropped(to)
+	}
+}
+
+// forgetIdle removes the limiters that are full again, and reports whether any has dropped lines to tell of.
+func (all limiters) forgetIdle() (hasDropped bool) {
+	for writer, m := range all {
+		if m.dropped > 0 {
+			hasDropped = true
+		} else if time.Since(time.Unix(0, m.lastTime)) > burstBytes/bytesPerSecond*time.Second {
+			delete(all, writer)
+		}
+	}
+	return hasDropped
 }
