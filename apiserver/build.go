@@ -112,7 +112,9 @@ func (s *Server) buildServers() error {
 	}
 	s.services = services.New(services.Config{Store: s.cfg.Store, Objects: s.objects, CIDRs: s.cfg.ServiceCIDRs, NodePorts: s.cfg.NodePorts})
 	beats := &heartbeat.Heartbeats{Members: s.cfg.Members, Objects: s.objects}
-	options := &registry.Options{Store: s.cfg.Store, Log: s.cfg.Log, Join: s.services.Joiner, Live: beats.LiveView, Seal: s.sealing.Transformer}
+	options := &registry.Options{
+		Store: s.cfg.Store, MeasureStore: s.cfg.MeasureStore, Log: s.cfg.Log, Join: s.services.Joiner, Live: beats.LiveView, Seal: s.sealing.Transformer,
+	}
 	s.storageOptions = options
 	for i := range s.cfg.Kinds {
 		k := &s.cfg.Kinds[i]

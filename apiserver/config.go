@@ -47,6 +47,9 @@ type Config struct {
 	ClientCA *trust.Bundle
 	// CheckDisk fails while the store cannot write to its disk; it is a check of /readyz. May be nil.
 	CheckDisk func() error
+	// MeasureStore returns the bytes that count against the store's quota, and the quota, 0 for
+	// none. It is called for most writes. Nil: there is no quota.
+	MeasureStore func() (used, quota int64)
 	// CheckClock fails while the machine's clock is wrong; likewise.
 	CheckClock func() error
 	// IsRevoked tells client certificates that are no longer good though their dates are;

@@ -92,10 +92,15 @@ func printFirewalls(w io.Writer, all []status.Peer) {
 	}
 }
 
-// printConcerns prints what stands below the machines: keys, links, troubles and backups.
+// printConcerns prints what stands below the machines: keys, the store's quota, links, troubles and backups.
 func printConcerns(w io.Writer, m *status.Mesh, now time.Time) error {
 	if m.Rotation != "" {
 		if _, err := fmt.Fprintln(w, "keys: "+m.Rotation); err != nil {
+			return err
+		}
+	}
+	if message, remedy := m.Store.WarnOfQuota(); message != "" {
+		if _, err := fmt.Fprintf(w, "\nstore: %s\n  > %s\n", message, remedy); err != nil {
 			return err
 		}
 	}

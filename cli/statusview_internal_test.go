@@ -92,3 +92,18 @@ func TestNoMachineWritesToTheTerminalOfWhoAsksForTheStatus(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusWarnsOfTheQuotaBeforeTheStoreIsFull(t *testing.T) {
+	for used, want := range map[int64]string{
+		799:  "",
+		800:  "store: it uses 80 % of its quota (800 of 1000 MiB): at 100 % new objects are refused\n  > delete objects",
+		1000: "store: it uses 100 % of its quota (1000 of 1000 MiB): new objects are refused",
+	} {
+		m := &status.Mesh{Answered: "a", Quorum: true, Store: status.Store{UsedBytes: used << 20, QuotaBytes: 1000 << 20}}
+		m.Diagnose(time.Now())
+		got, healthy, err := statusView{}.renderStatus(m, time.Now())
+		if err != nil || healthy != (used < 1000) || !bytes.Contains(got, []byte(want)) || bytes.Contains(got, []byte("quota")) != (want != "") {
+			t.Errorf("%d MiB: healthy %t, %v:\n%s", used, healthy, err, got)
+		}
+	}
+}

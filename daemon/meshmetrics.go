@@ -22,6 +22,7 @@ type meshFigure struct {
 
 func (m meshMetrics) readFigures() []meshFigure {
 	st := m.store.Status()
+	used, quota := m.quota.Measure()
 	bit := func(b bool) float64 {
 		if b {
 			return 1
@@ -41,6 +42,8 @@ func (m meshMetrics) readFigures() []meshFigure {
 		{"skein_store_committed_index", "Index of the last log entry that is committed.", gauge, float64(st.Committed)},
 		{"skein_store_applied_index", "Index of the last log entry that this peer's replica contains.", gauge, float64(st.Applied)},
 		{"skein_store_keys", "Number of keys in the replica.", gauge, float64(st.Keys)},
+		{"skein_store_used_bytes", "Bytes that count against the store's quota.", gauge, float64(used)},
+		{"skein_store_quota_bytes", "The store's quota, 0 if there is none.", gauge, float64(quota)},
 		{"skein_store_appends_total", "Writes to this peer's log since its start.", counter, float64(st.Appends)},
 		{"skein_store_appended_bytes_total", "Bytes written to this peer's log since its start.", counter, float64(st.Bytes)},
 	}

@@ -42,6 +42,7 @@ import (
 	"skein.dev/skein/gossip"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/internal/storequota"
 	"skein.dev/skein/link"
 	"skein.dev/skein/logs/loki"
 	"skein.dev/skein/monitor"
@@ -76,6 +77,7 @@ type peer struct {
 	port            *link.Port     // the one TCP port; the protocol is chosen by ALPN
 	packets         net.PacketConn // gossip's UDP packets, on the same port
 	store           *raftstore.Store
+	quota           *storequota.Meter
 	workers         *workerServer
 	witnesses       *witnessServer
 	tunnels         *link.Tunnels // of witnesses
@@ -249,9 +251,10 @@ func (p *peer) makeAPI(context.Context) error {
 	if err = p.makePrograms(); err != nil {
 		return err
 	}
+	p.quota = newQuotaMeter(p)
 	p.schedule = &backup.Server{Store: p.store, Recorded: p.membership.hasRecord}
 	st := &statusServer{
-		self: p.record.Name, cluster: p.keyring.Load().Cluster.ID, store: p.store, pool: p.pool, certs: p.certs,
+		self: p.record.Name, cluster: p.keyring.Load().Cluster.ID, store: p.store, quota: p.quota, pool: p.pool, certs: p.certs,
 		records: p.membership.addressesByName, apiOnly: p.membership.apiOnly, troubles: p.troubles, backups: p.schedule, log: log, fencingTime: p.FencingTime,
 		witnesses: p.witnesses.describeWitnesses, port: p.Port, links: func() status.Links { return p.linked.Describe() },
 		siblings: &p.siblings,
@@ -260,7 +263,7 @@ func (p *peer) makeAPI(context.Context) error {
 	p.ingressMetrics = ingress.NewMetrics()
 	promQL, queryMetrics := p.makeMonitorAPI()
 	p.api, err = apiserver.New(apiserver.Config{
-		Peer: p.record.Name, Store: p.store, CheckDisk: p.store.CheckDisk, CheckClock: p.store.CheckClock, Kinds: kinds.All(),
+		Peer: p.record.Name, Store: p.store, MeasureStore: p.quota.Measure, CheckDisk: p.store.CheckDisk, CheckClock: p.store.CheckClock, Kinds: kinds.All(),
 		Listener: p.port.API(), WrapListener: func(api http.Handler) http.Handler { return p.clients.ChargeRequests(p.serveBrowsers(api)) },
 		TLS:      p.toClients(identity.UseAPIServer),
 		ClientCA: p.keyring.trusted[identity.Clients], IsRevoked: p.membership.isRevoked, UntilRevoked: p.membership.untilRevoked,

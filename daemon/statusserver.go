@@ -20,6 +20,7 @@ import (
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/backup"
 	"skein.dev/skein/gossip"
+	"skein.dev/skein/internal/storequota"
 	"skein.dev/skein/raftstore"
 )
 
@@ -34,6 +35,7 @@ type statusServer struct {
 	self      member.Name
 	cluster   string
 	store     *raftstore.Store
+	quota     *storequota.Meter
 	pool      *gossip.Pool
 	nodes     listers.NodeLister
 	apiOnly   func(peer string) bool
@@ -68,6 +70,7 @@ func (s *statusServer) collectStatus(ctx context.Context) *status.Mesh {
 			Appends: st.Appends, Bytes: st.Bytes, Incarnation: st.Incarnation, Hash: st.Hash, Frozen: st.Frozen,
 		},
 	}
+	m.Store.UsedBytes, m.Store.QuotaBytes = s.quota.Measure()
 	links := s.links()
 	m.Name, m.Links = links.Name, links.Links
 	for _, a := range s.store.Assignments() {

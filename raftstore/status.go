@@ -77,6 +77,9 @@ func (s *Store) Status() Status {
 	return out
 }
 
+// Size returns the bytes of the keys and values in this peer's replica, each as at least 1 KiB.
+func (s *Store) Size() int64 { return s.machine.State().Size() }
+
 // ServerID is this peer's id.
 func (s *Store) ServerID() member.ServerID { return s.cfg.ServerID }
 

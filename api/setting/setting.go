@@ -35,10 +35,10 @@ const (
 	SchedulerConfigKey = "config.yaml"
 )
 
-// None says that the API has no virtual address, or no further names.
+// None says that the API has no virtual address or no further names, or the store no quota.
 const None = "none"
 
-// BySize has as many peers vote as the mesh can use, at most five.
+// BySize has as many peers vote as the mesh can use, at most five, and the store's quota follow the peers' memory.
 const BySize = "auto"
 
 // ErrUnknown refuses a name that no setting has.
@@ -70,6 +70,9 @@ func listDefinitions() []definition {
 		// Beyond twenty the store's leader spends a tenth of a core on them: docs/guarantees.md.
 		Setting{Name: FullPeers, Default: "20", Meaning: "from so many full peers on, machines that join become workers: 1 or more"},
 		isPositive,
+	}, {
+		Setting{Name: StoreQuota, Default: BySize, Meaning: "size at which the store refuses to grow: such as 2Gi, none, or auto, by the smallest full peer's memory"},
+		func(value string) error { _, err := ParseStoreQuota(value); return err },
 	}, {
 		Setting{Name: TLSSAN, Default: None, Meaning: "further DNS names and IP addresses in the API's certificate, with commas between them, or none"},
 		func(value string) error { _, err := ParseSANs(value); return err },

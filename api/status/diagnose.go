@@ -29,7 +29,7 @@ const (
 // Diagnose derives from the facts in m, at the time now, Healthy, Outlook and Tolerates,
 // and each peer's Status, StatusSince and Troubles.
 func (m *Mesh) Diagnose(now time.Time) {
-	m.Healthy = m.Answered != "" && (m.Backups == nil || m.Backups.Problem == "")
+	m.Healthy = m.Answered != "" && !m.Store.IsFull() && (m.Backups == nil || m.Backups.Problem == "")
 	for i := range m.Peers {
 		p := &m.Peers[i]
 		p.setStatus(now)

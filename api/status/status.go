@@ -19,7 +19,7 @@ const Path = "/mesh/v1/status"
 type Mesh struct {
 	// Cluster is the cluster's id.
 	Cluster string `json:"cluster"`
-	// Healthy says that no peer has a trouble and that all voters answer.
+	// Healthy says that no peer has a trouble, all voters answer, and the store is not full.
 	Healthy bool `json:"healthy"`
 	// Outlook says in a sentence what one more loss would cost, or why nothing
 	// can be written.
@@ -48,7 +48,7 @@ type Mesh struct {
 	Links []Link `json:"links,omitempty"`
 	// Rotation says how far the replacement of the mesh's keys is while it is under way.
 	Rotation string `json:"rotation,omitempty"`
-	// Store holds figures of the answering peer's log, for benchmarks.
+	// Store holds figures of the answering peer's log and replica.
 	Store Store `json:"store"`
 }
 
@@ -207,7 +207,7 @@ type Daemon struct {
 	LastWords string `json:"lastWords,omitempty"`
 }
 
-// Store counts what the answering peer wrote to its log since it started.
+// Store counts what the answering peer wrote to its log since it started, and what its replica holds.
 type Store struct {
 	Appends     uint64 `json:"appends"`
 	Bytes       uint64 `json:"bytes"`
@@ -218,4 +218,7 @@ type Store struct {
 	// Frozen is why the answering peer applies nothing more: its program is
 	// older than the log.
 	Frozen string `json:"frozen,omitempty"`
+	// UsedBytes count against QuotaBytes, which is 0 if there is no quota.
+	UsedBytes  int64 `json:"usedBytes,omitempty"`
+	QuotaBytes int64 `json:"quotaBytes,omitempty"`
 }

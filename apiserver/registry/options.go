@@ -27,6 +27,8 @@ const Root = "/registry"
 // Options configures the storage of a server's objects.
 type Options struct {
 	Store store.Store
+	// MeasureStore is storage.Config.MeasureStore.
+	MeasureStore func() (used, quota int64)
 	// Seal encrypts the resources for which it returns a transformer.
 	Seal func(schema.GroupResource) value.Transformer
 	// Join returns the function that joins the writes of a resource
@@ -108,7 +110,7 @@ func (o *Options) Typed(r schema.GroupResource, newObject func() runtime.Object)
 
 // storageConfig returns the configuration that all readers of r share.
 func (o *Options) storageConfig(r schema.GroupResource, prefix string) storage.Config {
-	c := storage.Config{Store: o.Store, Root: Root, Prefix: prefix, Resource: r, Log: o.Log}
+	c := storage.Config{Store: o.Store, Root: Root, Prefix: prefix, Resource: r, MeasureStore: o.MeasureStore, Log: o.Log}
 	if o.Seal != nil {
 		if t := o.Seal(r); t != nil {
 			c.Transformer = storage.Deletable(t)

@@ -47,6 +47,9 @@ type Config struct {
 	// that fails because of another key returns a [ClaimError], and the replica
 	// has that key by then. Nil: nothing is added.
 	Join func(ctx context.Context, t *store.Txn, key string, old, obj runtime.Object) error
+	// MeasureStore returns the bytes that count against the store's quota, and the quota, 0 for
+	// none. It is called for most writes. Nil: there is no quota.
+	MeasureStore func() (used, quota int64)
 	// Bare makes watches send a plain copy of each object instead of one that
 	// shares its encoding with other watches.
 	Bare bool
@@ -70,6 +73,7 @@ type Storage struct {
 	keyPrefix         string // of every key: root and prefix
 	newFunc           func() runtime.Object
 	join              func(ctx context.Context, t *store.Txn, key string, old, obj runtime.Object) error
+	measureStore      func() (used, quota int64)
 	versioner         versioner
 	sendsPlainObjects bool
 	uncached          bool
@@ -101,6 +105,7 @@ func New(c Config) (*Storage, error) {
 		resource:          c.Resource,
 		newFunc:           c.New,
 		join:              c.Join,
+		measureStore:      c.MeasureStore,
 		sendsPlainObjects: c.Bare,
 		uncached:          c.Uncached,
 		live:              c.Live,

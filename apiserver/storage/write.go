@@ -45,6 +45,12 @@ func (s *Storage) Create(ctx context.Context, key string, obj, out runtime.Objec
 	if err != nil {
 		return err
 	}
+	if err := s.checkQuota(ctx, pendingWrite{creates: true}); err != nil {
+		if s.store.Local().Get(k) != nil {
+			return storage.NewKeyExistsError(k, 0) // programs that make sure of their objects still start
+		}
+		return err
+	}
 	t := store.Txn{
 		Compare: []store.Compare{{Key: k}},
 		Ops:     []store.Op{{Key: k, Value: sealed, TTL: int64(ttl)}},
@@ -361,6 +367,9 @@ func (s *Storage) prepareUpdate(ctx context.Context, k string, st *objectState, 
 	}
 	sealed, err := c.sealValue(ctx, k, data)
 	if err != nil {
+		return nil, store.Txn{}, err
+	}
+	if err := s.checkQuota(ctx, pendingWrite{creates: st.revision == 0, size: len(k) + len(sealed), growth: len(data) - len(st.data)}); err != nil {
 		return nil, store.Txn{}, err
 	}
 	t := store.Txn{

@@ -17,6 +17,7 @@ type node struct {
 	kv          *store.KeyValue
 	left, right *node
 	size        int32
+	units       uint32 // of unitBytes, in the whole tree: in bytes it would make a node larger
 }
 
 const (
@@ -31,8 +32,19 @@ func (n *node) keyCount() int32 {
 	return n.size
 }
 
+// A key and its value count in whole units, and as leastBytes if they are smaller.
+const unitBytes, leastBytes = 64, 1 << 10
+
+func (n *node) unitCount() uint32 {
+	if n == nil {
+		return 0
+	}
+	return n.units
+}
+
 func newNode(e *store.KeyValue, l, r *node) *node {
-	return &node{kv: e, left: l, right: r, size: l.keyCount() + r.keyCount() + 1}
+	own := uint32((max(len(e.Key)+len(e.Value), leastBytes) + unitBytes - 1) / unitBytes)
+	return &node{kv: e, left: l, right: r, size: l.keyCount() + r.keyCount() + 1, units: l.unitCount() + r.unitCount() + own}
 }
 
 // newBalanced joins two trees that were balanced before one key was added to or
@@ -75,7 +87,7 @@ func (n *node) findKey(key string) *store.KeyValue {
 // key.
 func (n *node) withKey(e *store.KeyValue) *node {
 	if n == nil {
-		return &node{kv: e, size: 1}
+		return newNode(e, nil, nil)
 	}
 	switch c := strings.Compare(e.Key, n.kv.Key); {
 	case c < 0:
@@ -83,7 +95,7 @@ func (n *node) withKey(e *store.KeyValue) *node {
 	case c > 0:
 		return newBalanced(n.kv, n.left, n.right.withKey(e))
 	default:
-		return &node{kv: e, left: n.left, right: n.right, size: n.size}
+		return newNode(e, n.left, n.right)
 	}
 }
 

@@ -29,3 +29,22 @@ func TestTreeStaysShallow(t *testing.T) {
 		t.Errorf("depth %d of %d keys after deletes", got, n.keyCount())
 	}
 }
+
+func TestTreeKnowsItsSizeHoweverItWasMade(t *testing.T) {
+	var n *node
+	for i := range 3000 { // a key is created, replaced and removed several times
+		if key := fmt.Sprintf("%04d", i*7%101); i%5 == 0 && n.findKey(key) != nil {
+			n = n.withoutKey(key)
+		} else {
+			n = n.withKey(&store.KeyValue{Key: key, Value: make([]byte, i%40*unitBytes+unitBytes-len(key))})
+		}
+		var all []*store.KeyValue
+		want := int64(0)
+		for e := range (View{root: n}).Ascend("", "") {
+			all, want = append(all, e), want+int64(max(len(e.Key)+len(e.Value), leastBytes))
+		}
+		if got, restored := (View{root: n}).Size(), (View{root: buildTree(all)}).Size(); got != want || restored != want {
+			t.Fatalf("after %d writes: got %d bytes, from a snapshot %d, want %d", i+1, got, restored, want)
+		}
+	}
+}

@@ -43,6 +43,9 @@ func (v View) Count(prefix, from string) int {
 // Len returns the number of keys.
 func (v View) Len() int { return int(v.root.keyCount()) }
 
+// Size returns the bytes of all keys and values. A small one counts as 1 KiB, for what its users keep of it.
+func (v View) Size() int64 { return int64(v.root.unitCount()) * unitBytes }
+
 // State is everything that readers may know of a machine after one applied entry.
 // It is immutable.
 type State struct {

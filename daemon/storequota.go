@@ -1,0 +1,44 @@
+package daemon
+
+import (
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+	listers "k8s.io/client-go/listers/core/v1"
+
+	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/apiserver/registry"
+	"skein.dev/skein/internal/storequota"
+)
+
+// newQuotaMeter returns the meter of p's store. The API server needs it before p has the informers
+// that it reads, which exist once p serves.
+func newQuotaMeter(p *peer) *storequota.Meter {
+	return &storequota.Meter{
+		Replica: p.store, PodPrefix: registry.StorePrefix(corev1.Resource("pods")),
+		ListMemory: func() []int64 {
+			if p.membership.records == nil {
+				return []int64{readOwnMemory()}
+			}
+			return append(listFullPeersMemory(p.membership.listPeers(), p.informers.Core().V1().Nodes().Lister()), readOwnMemory())
+		},
+	}
+}
+
+// listFullPeersMemory returns the memory of the full peers that have a Node.
+func listFullPeersMemory(peers []*v1alpha1.Peer, nodes listers.NodeLister) (memory []int64) {
+	for _, p := range peers {
+		if node, err := nodes.Get(p.Name); err == nil && p.Spec.Class != v1alpha1.Worker {
+			memory = append(memory, node.Status.Capacity.Memory().Value())
+		}
+	}
+	return memory
+}
+
+// readOwnMemory returns the bytes of this machine's memory, 0 if they are not known.
+func readOwnMemory() int64 {
+	var machine unix.Sysinfo_t
+	if unix.Sysinfo(&machine) != nil {
+		return 0
+	}
+	return int64(machine.Totalram) * int64(machine.Unit)
+}
