@@ -25,6 +25,7 @@ var writesDirectly = map[string]string{
 	"daemon/agentdirs.go":       "mount points, made at each start",
 	"daemon/dataplane.go":       "/proc",
 	"daemon/leaverecord.go":     "a lock in the state directory",
+	"daemon/remains.go":         "a new folder for old keys; its parent is synced by the rename into it",
 	"engine/engine.go":          "containerd's directories, made at each start",
 	"guard/":                    "logs, /proc, cgroups and the state directory",
 	"internal/host/steer/":      "a mount point in the state directory",
