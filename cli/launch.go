@@ -78,7 +78,7 @@ func (l *launch) run(ctx context.Context) error {
 		if slices.ContainsFunc(hint.Of(err), func(text string) bool { return strings.Contains(text, l.peer.DataDir) }) {
 			err = errors.New(err.Error()) // without the hint: the log that it names goes
 		}
-		return errors.Join(err, l.removePeer(context.WithoutCancel(ctx), l.peer, resetFlags{keepVolumes: true, now: true}))
+		return errors.Join(err, l.discardPeer(context.WithoutCancel(ctx), l.peer))
 	}
 	runsOn := errors.Is(err, errNotReady)
 	if l.detach && (err == nil || runsOn) {

@@ -247,7 +247,10 @@ func (c Config) resetPeer(ctx context.Context, cfg daemon.Config, around *daemon
 			state += "; the others have it on record: `skein remove " + cfg.Name + "` there"
 		}
 	}
-	if err := c.removePeer(ctx, cfg, how); err != nil {
+	if err := c.dismantlePeer(ctx, cfg, how.now); err != nil {
+		return err
+	}
+	if err := daemon.RemoveData(cfg, !how.keepVolumes); err != nil {
 		return err
 	}
 	if remains := daemon.DescribeRemains(cfg); remains != "" {
@@ -266,18 +269,23 @@ func refuseReset(around *daemon.Surroundings, why error) error {
 	return fmt.Errorf("nothing was removed: %w", hint.Append(why, "`skein reset --yes --force` removes it all the same"))
 }
 
-// removePeer stops the peer and removes it, its containers and its data.
-func (c Config) removePeer(ctx context.Context, cfg daemon.Config, how resetFlags) error {
-	if err := c.stopAll(ctx, cfg, how.now); err != nil {
+// dismantlePeer stops the peer and removes all of it but its data directory.
+func (c Config) dismantlePeer(ctx context.Context, cfg daemon.Config, now bool) error {
+	if err := c.stopAll(ctx, cfg, now); err != nil {
 		return err
 	}
 	if err := daemon.Clean(ctx, cfg); err != nil {
 		return err
 	}
-	if err := daemon.RemoveState(cfg); err != nil {
+	return daemon.RemoveState(cfg)
+}
+
+// discardPeer removes a peer that is of no use, and nothing that only a reset may remove.
+func (c Config) discardPeer(ctx context.Context, cfg daemon.Config) error {
+	if err := c.dismantlePeer(ctx, cfg, false); err != nil {
 		return err
 	}
-	return daemon.RemoveData(cfg, !how.keepVolumes)
+	return daemon.RemoveDataUnasked(cfg)
 }
 
 // makeRoom removes a peer that has left its mesh, or was removed from it, from dataDir,
@@ -292,5 +300,5 @@ func (c Config) makeRoom(ctx context.Context, dataDir string) error {
 		return err
 	}
 	c.stepPrinter()(fmt.Sprintf("removing what is left of the peer %s, which %s", old.Name, gone))
-	return c.removePeer(ctx, old, resetFlags{keepVolumes: true})
+	return c.discardPeer(ctx, old)
 }

@@ -16,6 +16,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/kubelet/volume"
 	"skein.dev/skein/localdisk"
+	"skein.dev/skein/raftstore"
 )
 
 // The data and the state directory may hold other things, too: a user may name /srv or a whole
@@ -34,10 +35,17 @@ func isOwnData(name string) bool {
 	}
 	logs := []string{GuardLog, LogFile, StandbyLog, "containerd.log"}
 	return slices.Contains(logs, strings.TrimSuffix(name, ".1")) || strings.HasPrefix(name, keysDir+".new-") ||
-		slices.Contains(listRunDirs(), name) || slices.Contains([]string{
+		slices.Contains(listRunDirs(), name) || isOperatorsData(name) || slices.Contains([]string{
 		recordFile, configFile, keysDir, raftDir, wireGuardKeyFile, goneFile, leaveFile, attemptFile, recoverFile, restoringFile, acceptFile,
-		lastKubeletConfigFile, "next", "next.new", "programs", "cni", "registry", "containerd.d", "handlers.toml", "providers",
+		lastKubeletConfigFile, "next", "next.new", "programs", "cni", "handlers.toml",
 	}, name)
+}
+
+// isOperatorsData reports whether a folder of the data directory belongs to the peer, but only goes
+// when its operator says so: it has their settings, or keys that were set aside.
+func isOperatorsData(name string) bool {
+	number, lost := strings.CutPrefix(name, "lost-")
+	return lost && number != "" && strings.Trim(number, "0123456789") == "" || slices.Contains([]string{"registry", "containerd.d", "providers"}, name)
 }
 
 // isOwnState reports whether a name in the state directory dir is the peer's.
@@ -108,6 +116,26 @@ func removeIfEmpty(dir string) { _ = unix.Rmdir(dir) }
 // volumes only if that is asked for: there may be no other copy. A call that was cut off can be
 // repeated: what is left is that of a peer which is gone, up to the last file.
 func RemoveData(c Config, withVolumes bool) error {
+	return removeData(c, withVolumes, RemoveTree)
+}
+
+// RemoveDataUnasked is [RemoveData] for a peer that has failed to start or makes way for a new one.
+// Nobody has asked for more: the volumes, the operator's settings and what was set aside stay.
+func RemoveDataUnasked(c Config) error {
+	return removeData(c, false, func(path string) error {
+		switch name := filepath.Base(path); {
+		case name == raftDir:
+			return raftstore.Discard(path)
+		case isOperatorsData(name):
+			removeIfEmpty(path)
+			return nil
+		default:
+			return RemoveTree(path)
+		}
+	})
+}
+
+func removeData(c Config, withVolumes bool, remove func(path string) error) error {
 	_ = (&Farewell{Since: time.Now()}).write(c.DataDir) // where the disk is full, half a peer is left if this is cut off
 	var kept []string
 	for _, dir := range c.listVolumeDirs() { // they may be elsewhere, in whole or in part
@@ -131,7 +159,7 @@ func RemoveData(c Config, withVolumes bool) error {
 	}
 	// The farewell before the record: alone it would say of a new peer that it is gone.
 	for _, name := range append(names, goneFile, recordFile) {
-		if err := RemoveTree(filepath.Join(c.DataDir, name)); err != nil {
+		if err := remove(filepath.Join(c.DataDir, name)); err != nil {
 			return fmt.Errorf("remove data of the peer: %w", err)
 		}
 	}

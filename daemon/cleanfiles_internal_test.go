@@ -23,6 +23,37 @@ func makeEmptyFiles(t *testing.T, dir string, names ...string) {
 	}
 }
 
+func wantFilesLeft(t *testing.T, root string, want []string) {
+	t.Helper()
+	var left []string
+	err := fs.WalkDir(os.DirFS(root), ".", func(path string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type().IsRegular() {
+			left = append(left, path)
+		}
+		return err
+	})
+	if diff := cmp.Diff(want, left); err != nil || diff != "" {
+		t.Errorf("files that are left (-want +got): %s, error %v", diff, err)
+	}
+}
+
+func TestAPeerThatFailsToStartLeavesWhatItFound(t *testing.T) {
+	c := Config{DataDir: t.TempDir()}
+	found := []string{"lost-123/keys/secrets.json", "raft/lost/log", "registry/docker.io/hosts.toml", "volumes/pvc-1/disk.img"}
+	makeEmptyFiles(t, c.DataDir, found...)
+	makeEmptyFiles(t, c.DataDir, "peer.json", "raft/log", "keys/secrets.json", "containerd/meta.db")
+	if err := RemoveDataUnasked(c); err != nil {
+		t.Fatal(err)
+	}
+	wantFilesLeft(t, c.DataDir, found)
+	if err := RemoveData(c, true); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(c.DataDir); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("after a reset the directory is still there: %v", err)
+	}
+}
+
 func TestAResetRemovesOnlyThePeersOwnFiles(t *testing.T) {
 	root := t.TempDir()
 	c := Config{
@@ -42,16 +73,7 @@ func TestAResetRemovesOnlyThePeersOwnFiles(t *testing.T) {
 	if err := errors.Join(EndContainers(t.Context(), c), RemoveState(c), RemoveData(c, true)); err != nil {
 		t.Fatal(err)
 	}
-	var left []string
-	err := fs.WalkDir(os.DirFS(root), ".", func(path string, e fs.DirEntry, err error) error {
-		if err == nil && e.Type().IsRegular() {
-			left = append(left, path)
-		}
-		return err
-	})
-	if diff := cmp.Diff(foreign, left); err != nil || diff != "" {
-		t.Errorf("files that are left (-want +got): %s, error %v", diff, err)
-	}
+	wantFilesLeft(t, root, foreign)
 	if got := DescribeRemains(c); !strings.HasSuffix(got, `: "media", "notes.txt", "raft.copy"`) { // through the link
 		t.Errorf("got %q", got)
 	}
