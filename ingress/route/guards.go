@@ -40,6 +40,8 @@ func restrictsAccess(key, value string, forcesHTTPS bool) bool {
 	on, isBool := readBool(value)
 	off := isBool && !on || strings.EqualFold(value, "off") || strings.EqualFold(value, "none")
 	switch {
+	case strings.HasPrefix(name, "limit") || has("ratelimit"): // their lists of addresses say who is exempt
+		return false
 	case has("whitelist", "allowlist", "blacklist", "blocklist", "denylist", "sourcerange", "cidrs", "securitygroups"):
 		return true
 	case has("snippet"):

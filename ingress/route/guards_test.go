@@ -59,7 +59,7 @@ func TestAGuardThatIsNotCarriedOutClosesTheIngressUntilItsOwnerSaysOtherwise(t *
 func TestWhatKeepsNobodyOutIsOnlyNamed(t *testing.T) {
 	t.Parallel()
 	for annotations, named := range map[string]int{
-		"~limit-rps=5": 1, "~enable-modsecurity=false": 1, "~enable-global-auth=false": 1, "~proxy-ssl-verify=off": 1, "~server-snippet=": 1,
+		"~limit-rps=5|~limit-whitelist=10.0.0.0/8": 2, "~enable-modsecurity=false": 1, "~enable-global-auth=false": 1, "~proxy-ssl-verify=off": 1, "~server-snippet=": 1,
 		"~configuration-snippet=# deny all;\nmore_set_headers \"X-Frame-Options: deny; a\";\nif ($a) { add_header B ${b}; return 204; }": 1,
 		"~proxy-body-size=1Mi": 1, "~proxy-read-timeout=1s": 1, "~canary-weight=100%": 1, "~backend-protocol=FCGI": 1, "~enable-cors=yes": 1,
 		"traefik.ingress.kubernetes.io/router.entrypoints=web, websecure":                                                                1,
