@@ -31,9 +31,9 @@ func refuseExternalFronts(svc *corev1.Service) []Refusal {
 	}
 	first := svc.Spec.Ports[0]
 	protocol, _ := lb.ParseProtocol(first.Protocol) // the API lets in no others
-	return []Refusal{{lb.Front{Addr: all[0], Protocol: protocol, Port: uint16(first.Port)}, fmt.Sprintf(
-		"and all other external addresses of the Service are left out: with its ports they make %d pairs, and its namespace may have %d in all. Use fewer ports or addresses",
-		countExternalFronts(svc), maxExternalFronts)}}
+	why := fmt.Sprintf("and all other external addresses of the Service are left out: with its ports they make %d pairs, and its namespace may have %d in all. "+
+		"Use fewer ports or addresses", countExternalFronts(svc), maxExternalFronts)
+	return []Refusal{{lb.Front{Addr: all[0], Protocol: protocol, Port: uint16(first.Port)}, why}}
 }
 
 // Budget decides which Services get no external fronts, before any is rendered: the largest of a namespace
