@@ -1,6 +1,7 @@
 package loadbalancer
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -83,5 +84,19 @@ func TestAnEditTakesNoSharedAddressOfAPool(t *testing.T) {
 	old, young := newService("old", 9, 443, granted(80)), newService("young", 1, 443, granted(443))
 	if compareHolders(young, old) >= 0 || compareHolders(old, young) <= 0 {
 		t.Error("the service that has changed its port keeps the address")
+	}
+}
+
+func TestTheGrantOfAPoolIsAsOldAsTheAddress(t *testing.T) {
+	t.Parallel()
+	svc, now := newService("web", 1, 443, granted(80, "192.0.2.70")), time.Unix(3000, 0)
+	for address, want := range map[string]int64{"192.0.2.70": 2000, "192.0.2.71": 3000} {
+		g := choosePoolGrant(svc, []netip.Addr{netip.MustParseAddr(address)}, now)
+		if g.Since.Unix() != want || !g.Has(svc.Spec.Ports[0]) {
+			t.Errorf("at %s: %+v", address, g)
+		}
+		if !g.Equal(portgrant.Read(&corev1.Service{Status: corev1.ServiceStatus{Conditions: []metav1.Condition{g.Condition()}}})) {
+			t.Errorf("at %s: it would be written again and again", address)
+		}
 	}
 }
