@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"net"
+	"net/netip"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,7 +19,8 @@ import (
 
 func TestAClusterIsMadeOfABackupWhileTheOldOneRunsOn(t *testing.T) {
 	old, other, fresh := apiOnly(t, "old"), apiOnly(t, "other"), apiOnly(t, "fresh")
-	old.config.VIP = "192.0.2.9"
+	address := findOffLinkAddress(t)
+	old.config.VIP = address.String()
 	old.run(found)
 	old.eventually("its virtual address", func() bool { return old.status().VIP != nil })
 	other.join(old)
@@ -63,13 +67,31 @@ func TestAClusterIsMadeOfABackupWhileTheOldOneRunsOn(t *testing.T) {
 	}
 	fresh.stop()
 	told := apiOnly(t, "told")
-	told.config.VIP = "192.0.2.10"
+	told.config.VIP = address.Next().String()
 	told.run(restore(&backup))
 	told.eventually("the virtual address that it was given", func() bool {
 		vip := told.status().VIP
-		return vip != nil && strings.HasPrefix(vip.Address, "192.0.2.10:")
+		return vip != nil && strings.HasPrefix(vip.Address, told.config.VIP+":")
 	})
 	if m := old.status(); len(m.Peers) != 2 || !m.Quorum {
 		t.Errorf("the old mesh: %+v", m)
 	}
+}
+
+// findOffLinkAddress returns an address in none of this machine's networks. A peer would announce any
+// other to the machine's neighbors.
+func findOffLinkAddress(t *testing.T) netip.Addr {
+	t.Helper()
+	own, err := net.InterfaceAddrs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, text := range []string{"203.0.113.0/24", "198.51.100.0/24", "192.0.2.0/24"} {
+		network := netip.MustParsePrefix(text)
+		if !slices.ContainsFunc(own, func(a net.Addr) bool { return netip.MustParsePrefix(a.String()).Overlaps(network) }) {
+			return network.Addr().Next()
+		}
+	}
+	t.Fatal("this machine is in all three networks that are reserved for documentation")
+	return netip.Addr{}
 }
