@@ -149,7 +149,6 @@ func detachLoop(image string) error {
 	if err != nil || dev.File == nil {
 		return err
 	}
-	allowDiscards(dev)
 	err = unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_CLR_FD, 0)
 	if errors.Is(err, unix.ENXIO) {
 		err = nil // it went by itself

@@ -204,12 +204,6 @@ func (d *Driver) NodeUnstageVolume(_ context.Context, req *csi.NodeUnstageVolume
 		return nil, err
 	}
 	defer unlock()
-	if plainName.MatchString(req.VolumeId) {
-		// Its loop device must outlast the mount, for detachLoop to leave it as it was found.
-		if dev, _ := findLoop(d.volumes.pathOf(req.VolumeId)); dev.File != nil {
-			defer func() { _ = dev.Close() }() // only held
-		}
-	}
 	if err := d.unmountIfMounted(req.StagingTargetPath); err != nil {
 		return nil, internalError(err)
 	}

@@ -9,28 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// discardLimit is the setting of a block device that switches its discards off at 0.
-const discardLimit = "discard_max_bytes"
-
-// queueSetting returns the file of one of the device's settings.
-func queueSetting(dev blockDevice, name string) string {
-	return filepath.Join("/sys/block", filepath.Base(dev.Name()), "queue", name)
-}
-
 // refuseDiscards keeps fstrim and mkfs from punching holes into the image of a loop device. Where
-// /sys cannot be written they still do, and reserveAll fills the holes.
-func refuseDiscards(dev blockDevice) { writeDiscardLimit(dev, []byte("0")) }
-
-// allowDiscards undoes refuseDiscards, which the kernel would keep for the device's next user.
-func allowDiscards(dev blockDevice) {
-	if most, err := os.ReadFile(queueSetting(dev, "discard_max_hw_bytes")); err == nil {
-		writeDiscardLimit(dev, most)
-	}
-}
-
-func writeDiscardLimit(dev blockDevice, limit []byte) {
-	if f, err := os.OpenFile(queueSetting(dev, discardLimit), os.O_WRONLY, 0); err == nil {
-		_, _ = f.Write(limit) // see refuseDiscards
+// /sys cannot be written they still do, and reserveAll fills the holes. Recent kernels keep the
+// setting for the device's later users, and take no other value after 0.
+func refuseDiscards(dev blockDevice) {
+	limit := filepath.Join("/sys/block", filepath.Base(dev.Name()), "queue", "discard_max_bytes")
+	if f, err := os.OpenFile(limit, os.O_WRONLY, 0); err == nil {
+		_, _ = f.WriteString("0") // see above
 		_ = f.Close()
 	}
 }
