@@ -117,6 +117,7 @@ func replayChanges(ctx context.Context, resource dynamic.ResourceInterface, name
 		return "", err
 	}
 	defer w.Stop()
+	madeAnew := false
 	for live == nil || state == nil || state.GetResourceVersion() != live.GetResourceVersion() {
 		e, open := <-w.ResultChan()
 		if !open && live == nil && state == nil {
@@ -133,11 +134,13 @@ func replayChanges(ctx context.Context, resource dynamic.ResourceInterface, name
 		if err != nil {
 			return "", err
 		}
-		if state != nil && state.GetDeletionTimestamp() == nil && (live == nil || len(fields.Compare(state, live, false)) > 0) {
+		// That a claim which was made anew has got an empty volume is a part of its making.
+		unbound := madeAnew && state != nil && isCore(state, "PersistentVolumeClaim") && readString(state, "spec", "volumeName") == ""
+		if state != nil && !unbound && state.GetDeletionTimestamp() == nil && (live == nil || len(fields.Compare(state, live, false)) > 0) {
 			revision = strconv.FormatInt(at-1, 10)
 		}
 		if state = next; e.Type == watch.Deleted {
-			state = nil
+			state, madeAnew = nil, revision != ""
 		}
 	}
 	return revision, nil

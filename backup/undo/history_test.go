@@ -33,3 +33,22 @@ func TestTheStateBeforeTheLastChangeIsFound(t *testing.T) {
 		t.Errorf("of a namespace that is there: %v", err)
 	}
 }
+
+func TestTheBindingOfAClaimThatWasMadeAnewIsNotItsLastChange(t *testing.T) {
+	c := newCluster(t)
+	c.create(volumeYAML, "kept", "Delete", "old")
+	old := c.create(claimYAML, "uid: old", "kept")
+	c.remove(old)
+	c.patch(c.create(claimYAML, "uid: new", ""), `{"spec":{"volumeName":"empty"}}`)
+	revision, err := c.FindLastChange(t.Context(), old.GroupVersionKind(), "default", "data", old.GetResourceVersion())
+	if err != nil {
+		t.Fatal(err)
+	}
+	found, err := c.Find(t.Context(), old.GroupVersionKind(), "default", "data", revision)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := c.undo(false, found); !strings.Contains(got[0], "they are in the volume kept") {
+		t.Errorf("got %q, want a refusal that names the old volume", got)
+	}
+}

@@ -117,7 +117,8 @@ func TestAClaimThatHasAnotherVolumeIsNotAsItWas(t *testing.T) {
 	live := c.create(claimYAML, "uid: new", "empty")
 	c.expect(c.undo(false, c.parse(claimYAML, "uid: old", "kept")),
 		"refuse persistentvolumeclaim/data in default; it was made anew, without its data: they are in the volume kept; "+
-			"scale what uses it to 0, save what was written since, `skein delete persistentvolumeclaim/data -n default`, then undo it again")
+			"scale what uses it to 0, save what was written since, `skein delete persistentvolumeclaim/data -n default`, "+
+			"then undo it again with --to a time, or --from a backup, in which it had that volume")
 	old := live.DeepCopy()
 	old.SetAnnotations(map[string]string{"pv.kubernetes.io/bind-completed": "yes"})
 	if err := unstructured.SetNestedField(old.Object, "lost", "spec", "volumeName"); err != nil {

@@ -117,7 +117,8 @@ func (u *Undoer) compareVolumes(ctx context.Context, s *Step, live *unstructured
 	why = "it was made anew, without its data: they are in the volume " + v.GetName()
 	s.Action, s.Notes = Refuse, []string{why}
 	s.err = hint.Add(fmt.Errorf("%s: %s", s, why),
-		fmt.Sprintf("scale what uses it to 0, save what was written since, `skein delete %s`, then undo it again", s.argument()))
+		fmt.Sprintf("scale what uses it to 0, save what was written since, `skein delete %s`, "+
+			"then undo it again with --to a time, or --from a backup, in which it had that volume", s.argument()))
 	return nil
 }
 
