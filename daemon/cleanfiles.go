@@ -22,9 +22,12 @@ import (
 // The data and the state directory may hold other things, too: a user may name /srv or a whole
 // disk. So only the names listed here are ever unmounted or removed.
 
+// registryDir has the operator's settings for each registry, in a folder with its name.
+const registryDir = "registry"
+
 // listRunDirs returns the folders of the data directory that only a peer which has run fills.
 func listRunDirs() []string {
-	return []string{kubeletDir, networkDir, logsDir, metricsDir, "pods", "containers", "containerd"}
+	return []string{kubeletDir, networkDir, logsDir, metricsDir, "pods", "containers", "containerd", "next", "next.new", "programs", "cni"}
 }
 
 // isOwnData reports whether a name in the data directory is the peer's. The folder of the
@@ -37,7 +40,7 @@ func isOwnData(name string) bool {
 	return slices.Contains(logs, strings.TrimSuffix(name, ".1")) || strings.HasPrefix(name, keysDir+".new-") ||
 		slices.Contains(listRunDirs(), name) || isOperatorsData(name) || slices.Contains([]string{
 		recordFile, configFile, keysDir, raftDir, wireGuardKeyFile, goneFile, leaveFile, attemptFile, recoverFile, restoringFile, acceptFile,
-		lastKubeletConfigFile, "next", "next.new", "programs", "cni", "handlers.toml",
+		lastKubeletConfigFile, "handlers.toml",
 	}, name)
 }
 
@@ -45,7 +48,7 @@ func isOwnData(name string) bool {
 // when its operator says so: it has their settings, or keys that were set aside.
 func isOperatorsData(name string) bool {
 	number, lost := strings.CutPrefix(name, "lost-")
-	return lost && number != "" && strings.Trim(number, "0123456789") == "" || slices.Contains([]string{"registry", "containerd.d", "providers"}, name)
+	return lost && number != "" && strings.Trim(number, "0123456789") == "" || slices.Contains([]string{registryDir, "containerd.d", "providers"}, name)
 }
 
 // isOwnState reports whether a name in the state directory dir is the peer's.
@@ -201,6 +204,9 @@ func checkNoCollision(dataDir string) error {
 		return nil // a peer has run here, and the folders are that one's
 	}
 	taken := slices.DeleteFunc(listRunDirs(), func(name string) bool { return !isFilled(name) })
+	if isFilled(registryDir) && !hasRegistrySettings(dataDir) {
+		taken = append(taken, registryDir)
+	}
 	// A keyring, and a worker's keys, are made of PEM files with these names.
 	if ours, _ := filepath.Glob(filepath.Join(dataDir, keysDir, "ca-*.pem")); len(ours) == 0 && isFilled(keysDir) {
 		taken = append(taken, keysDir)
@@ -212,4 +218,13 @@ func checkNoCollision(dataDir string) error {
 		fmt.Errorf("data directory %s: it has other files, and a peer would take these for its own: %s", dataDir, strings.Join(taken, ", ")),
 		"take a directory of its own: --data-dir "+filepath.Join(dataDir, "skein"),
 	)
+}
+
+// hasRegistrySettings reports whether the folder for them has any: a registry keeps its images under
+// that name, too.
+func hasRegistrySettings(dataDir string) bool {
+	files, _ := fs.Glob(os.DirFS(dataDir), registryDir+"/*/*") // the pattern is valid
+	return slices.ContainsFunc(files, func(file string) bool {
+		return slices.Contains([]string{".toml", ".crt", ".cert"}, filepath.Ext(file))
+	})
 }
