@@ -92,6 +92,6 @@ func (c Config) joinSibling(ctx context.Context, cfg daemon.Config, name string,
 	if err := l.run(ctx); err != nil {
 		return err
 	}
-	c.stepPrinter()(fmt.Sprintf("%s is in the cluster of %s; its old store is kept in raft/lost of its data directory", cfg.Name, name))
+	c.stepPrinter()(fmt.Sprintf("%s is in the cluster of %s; its old store is kept in the newest raft/lost* of its data directory", cfg.Name, name))
 	return nil
 }
