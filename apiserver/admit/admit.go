@@ -116,6 +116,7 @@ func (c *Config) listRules() []*rule {
 		{plugin: "DenyServiceExternalIPs", optional: true, validate: denyServiceExternalIPs, operations: both},
 		{validate: c.checkAddressPool, operations: both},
 		{validate: c.protectVIP, operations: both},
+		{mutate: keepStatusManagers, operations: update},
 		{validate: c.checkSchedulerConfig, operations: all},
 		{validate: c.authorizePolicyParams, operations: both},  // upstream: registry of admission policies
 		{validate: c.checkDeviceAdminAccess, operations: both}, // upstream: registry of resourceclaims

@@ -163,12 +163,12 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	if wantsFinalizer(svc, pools) != slices.Contains(svc.Finalizers, finalizer) {
 		return 0, c.toggleFinalizer(ctx, svc) // which causes the next reconcile
 	}
-	switch {
-	case svc.DeletionTimestamp != nil:
+	switch deleted := svc.DeletionTimestamp != nil; {
+	case deleted && portgrant.Read(svc).IsZero(): // one with a grant can still be edited, and is served while a finalizer holds it
 		return 0, nil
 	case !addresspool.IsOurs(svc): // the addresses are another program's
 		return 0, c.updateStatus(ctx, svc, svc.Status.LoadBalancer.Ingress, portgrant.Grant{})
-	case svc.Spec.Type != corev1.ServiceTypeLoadBalancer:
+	case svc.Spec.Type != corev1.ServiceTypeLoadBalancer || deleted && usesPool(svc, pools):
 		return 0, c.updateStatus(ctx, svc, nil, portgrant.Grant{})
 	case usesPool(svc, pools):
 		return 0, c.assignFromPool(ctx, svc, pools)

@@ -46,14 +46,28 @@ func TestEditingAnOlderServiceTakesNoPortThatIsServed(t *testing.T) {
 		})
 		return svc
 	}
-	for _, step := range []struct{ name, spec, want string }{
-		{"b", `{"type":"LoadBalancer"}`, "a: b: 192.0.2.1 8443/TCP "},
-		{"a", `{"type":"LoadBalancer"}`, "a: b: 192.0.2.1 8443/TCP "},
-		{"a", `{"ports":[{"port":9000}]}`, "a: 192.0.2.1 9000/TCP b: 192.0.2.1 8443/TCP "},
-		{"a", `{"ports":[{"port":8443}]}`, "a: b: 192.0.2.1 8443/TCP "},
-		{"b", `{"type":"ClusterIP"}`, "a: 192.0.2.1 8443/TCP b: "},
+	const (
+		deletion = "" // which a finalizer holds up
+		answered = `"metadata":{"managedFields":[{"manager":"other","operation":"Update","apiVersion":"v1","subresource":"status",` +
+			`"fieldsType":"FieldsV1","fieldsV1":{"f:status":{"f:loadBalancer":{"f:ingress":{}}}}}]}`
+	)
+	for _, step := range []struct{ name, change, want string }{
+		{"b", `"spec":{"type":"LoadBalancer"}`, "a: b: 192.0.2.1 8443/TCP "},
+		{"a", `"spec":{"type":"LoadBalancer"}`, "a: b: 192.0.2.1 8443/TCP "},
+		{"a", `"spec":{"ports":[{"port":9000}]}`, "a: 192.0.2.1 9000/TCP b: 192.0.2.1 8443/TCP "},
+		{"a", `"spec":{"ports":[{"port":8443}]},` + answered, "a: b: 192.0.2.1 8443/TCP "},
+		{"b", `"spec":{"type":"ClusterIP"}`, "a: 192.0.2.1 8443/TCP b: "},
+		{"a", `"metadata":{"managedFields":[{}],"finalizers":["example.com/a"]}`, "a: 192.0.2.1 8443/TCP b: "},
+		{"a", deletion, "a: 192.0.2.1 8443/TCP b: "},
+		{"a", `"spec":{"ports":[{"port":9000}]}`, "a: 192.0.2.1 9000/TCP b: "},
+		{"b", `"spec":{"type":"LoadBalancer"}`, "a: 192.0.2.1 9000/TCP b: 192.0.2.1 8443/TCP "},
+		{"a", `"spec":{"ports":[{"port":8443}]}`, "a: b: 192.0.2.1 8443/TCP "},
 	} {
-		check(all.Patch(ctx, step.name, types.MergePatchType, []byte(`{"spec":`+step.spec+`}`), metav1.PatchOptions{}))
+		if step.change == deletion {
+			check(nil, all.Delete(ctx, step.name, metav1.DeleteOptions{}))
+		} else {
+			check(all.Patch(ctx, step.name, types.MergePatchType, []byte("{"+step.change+"}"), metav1.PatchOptions{}))
+		}
 		read(step.name)
 		got := ""
 		for _, name := range names {
@@ -68,7 +82,7 @@ func TestEditingAnOlderServiceTakesNoPortThatIsServed(t *testing.T) {
 			}
 		}
 		if got != step.want {
-			t.Errorf("after %s got %s: %q, want %q", step.name, step.spec, got, step.want)
+			t.Errorf("after %s got %s: %q, want %q", step.name, step.change, got, step.want)
 		}
 	}
 }
