@@ -95,7 +95,7 @@ func (c Config) undoChanges(ctx context.Context, f *undoFlags, argument string) 
 		printSteps(c.Streams.Out, steps)
 	}
 	var unreadable []error
-	if joined, ok := t.unreadable.(interface{ Unwrap() []error }); ok { //nolint:errorlint // its own parts
+	if joined, ok := t.unreadable.(interface{ Unwrap() []error }); ok {
 		unreadable = joined.Unwrap()
 	}
 	for _, err := range unreadable {

@@ -136,7 +136,9 @@ func (x *Index) fillSets(d *demand) bool {
 // the list of all, so the time to write them grows with the square of their number.
 const setCost = 50
 
-func countElements(s *filter.Set) int { return setCost + len(s.Members) + 2*len(s.Ranges) + 2*len(s.Ports) }
+func countElements(s *filter.Set) int {
+	return setCost + len(s.Members) + 2*len(s.Ranges) + 2*len(s.Ports)
+}
 
 // countAddedAddresses counts the elements of the sets that no other namespace has brought.
 func (d *demand) countAddedAddresses(have map[string]*filter.Set) (n int) {
