@@ -18,8 +18,14 @@ func TestAJoinThatAFirewallWouldBreakIsRefusedBeforeAnythingIsStored(t *testing.
 
 	skein(t, on("nft", "add table inet ufw; add chain inet ufw input { type filter hook input priority 0; }; add rule inet ufw input tcp dport 10250 drop")...)
 	wantWords(t, refused(t, join...), "p1 says: p3 cannot be reached at "+p.Address+":10250/tcp: open it in its firewall")
-	if _, err := os.Stat(p.Dir); !os.IsNotExist(err) {
-		t.Errorf("the joiner has stored something: %v", err)
+	entries, err := os.ReadDir(p.Dir)
+	if err != nil && !os.IsNotExist(err) {
+		t.Fatal(err)
+	}
+	for _, e := range entries { // the reset has spared the files of the lab and of the test of another engine
+		if name := e.Name(); name != "start.log" && name != "external" && name != "external.log" {
+			t.Errorf("the joiner has stored %s", name)
+		}
 	}
 	if all := kubectl(t, "get", "peers.mesh.skein.dev", "-o", "name"); strings.Contains(all, "p3") {
 		t.Errorf("the mesh has it on record: %s", all)
