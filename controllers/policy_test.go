@@ -24,6 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
@@ -132,12 +133,7 @@ func TestRealAPIQuotaCatchesUpWithWhatAdmissionMissed(t *testing.T) {
 	pod("a")
 	waitFor(m, "a is booked", get, used(1))
 	// As if a had come through a peer whose replica had no quota yet.
-	q, err := get()
-	if err != nil {
-		t.Fatal(err)
-	}
-	q.Status.Used[corev1.ResourcePods] = resource.MustParse("0")
-	if _, err := quotas.UpdateStatus(t.Context(), q, metav1.UpdateOptions{}); err != nil {
+	if _, err := quotas.Patch(t.Context(), "q", types.MergePatchType, []byte(`{"status":{"used":{"pods":"0"}}}`), metav1.PatchOptions{}, "status"); err != nil {
 		t.Fatal(err)
 	}
 	pod("b")
