@@ -43,6 +43,8 @@ func TestAnUpgradeFromAReleaseLosesNoWriteAndNoContainer(t *testing.T) {
 	written := make(chan []string, 1)
 	go func() { written <- writeSteadily(ctx, corev1client.NewForConfigOrDie(config).ConfigMaps("default")) }()
 	t.Log(run(t, next, "upgrade", "--kubeconfig", kubeconfig, "--soak", "5s"))
+	l.run("stop", "w1") // a worker is upgraded by hand; the lab's machines share the program
+	l.run("start", "w1")
 	stop()
 
 	acknowledged, stored := <-written, l.awaitSkein("get", "configmaps", "-o", "name")
