@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"slices"
@@ -42,18 +43,23 @@ func (s serviceSource) findEndpoints(b feed.BackendKey, book func() *addressBook
 		return out
 	}
 	out := &feed.Endpoints{Alias: true}
+	number := findAliasPort(svc, b)
 	switch name, inside := s.readAlias(svc); {
 	case b.Network == "udp":
 		out.Refused = feed.ErrDatagrams
-	case !inside && b.Port.Number != 0:
-		at := net.JoinHostPort(svc.Spec.ExternalName, strconv.Itoa(int(b.Port.Number)))
+	case !inside && number != 0:
+		at := net.JoinHostPort(svc.Spec.ExternalName, strconv.Itoa(int(number)))
 		out.All, out.Outside = []feed.Endpoint{{Address: at, Protocol: readProtocol(findPort(svc, b.Port, b.Network))}}, true
 	case !inside:
 	case name.Name == "":
 		out.Refused = feed.ErrInside
 	default:
 		if to, err := s.services.Services(name.Namespace).Get(name.Name); err == nil {
-			out.All = s.listEndpoints(to, b.Port, b.Network)
+			port := b.Port
+			if findPort(to, port, b.Network) == nil {
+				port = networkingv1.ServiceBackendPort{Number: number}
+			}
+			out.All = s.listEndpoints(to, port, b.Network)
 		}
 		if name.Namespace == svc.Namespace {
 			s.dropForeign(out, svc.Namespace, book)
@@ -64,6 +70,15 @@ func (s serviceSource) findEndpoints(b feed.BackendKey, book func() *addressBook
 		}
 	}
 	return out
+}
+
+// findAliasPort returns the number of the port to which a Service of type ExternalName leads a backend: the
+// targetPort, if it lists the port. 0: the backend has a name that it does not list.
+func findAliasPort(svc *corev1.Service, b feed.BackendKey) int32 {
+	if port := findPort(svc, b.Port, b.Network); port != nil {
+		return cmp.Or(port.TargetPort.IntVal, port.Port)
+	}
+	return b.Port.Number
 }
 
 // readAlias reports whether a Service of type ExternalName has a name of the cluster's domain, and

@@ -81,10 +81,9 @@ func (s *Server) tellOfIngresses(all []*networkingv1.Ingress, tables map[string]
 		}
 		tell := func(reason, about string, list []string) { tellOf(speaks, reason, about, list) }
 		if !ingressclass.IsOurs(i, s.classes) {
-			if name := i.Spec.IngressClassName; name != nil {
-				if _, err := s.classes.Get(*name); apierrors.IsNotFound(err) {
-					tell("IngressClassNotFound", "Nobody serves it, for there is no IngressClass", []string{*name})
-				}
+			name := ingressclass.Of(i)
+			if _, err := s.classes.Get(name); apierrors.IsNotFound(err) {
+				tell("IngressClassNotFound", "The peers serve it once there is an IngressClass with the controller "+ingressclass.Controller+" and the name", []string{name})
 			}
 			continue
 		}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,7 +17,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"skein.dev/skein/ingress/feed"
-	"skein.dev/skein/ingress/route"
 )
 
 // doorkeeper lets clients in, as their Ingress wants.
@@ -40,13 +38,13 @@ type userList struct {
 }
 
 // letIn reports whether the request may pass. If not it has been answered.
-func (k *doorkeeper) letIn(w http.ResponseWriter, r *http.Request, a route.Access) bool {
-	from, _ := netip.ParseAddrPort(r.RemoteAddr)
+func (k *doorkeeper) letIn(w http.ResponseWriter, r *http.Request, c *call) bool {
+	a := &c.Options.Access
 	switch {
 	case a.Closed != "":
 		refuseRequest(w, r, "the Ingress lets nobody in: "+a.Closed, http.StatusServiceUnavailable)
 		return false
-	case !a.LetsIn(from.Addr().Unmap()):
+	case !a.LetsIn(c.visit.Client):
 		refuseRequest(w, r, http.StatusText(http.StatusForbidden), http.StatusForbidden)
 		return false
 	case a.Users.Name == "":
@@ -69,6 +67,7 @@ func (k *doorkeeper) letIn(w http.ResponseWriter, r *http.Request, a route.Acces
 		w.Header().Set("WWW-Authenticate", fmt.Sprintf("Basic realm=%q", a.Realm))
 		refuseRequest(w, r, http.StatusText(http.StatusUnauthorized), http.StatusUnauthorized)
 	}
+	c.vouch("Authorization") // the password is not the pod's to know
 	return asked
 }
 

@@ -12,7 +12,6 @@ import (
 	"net/http/httptrace"
 	"slices"
 	"strconv"
-	"strings"
 
 	"skein.dev/skein/ingress/feed"
 )
@@ -54,7 +53,7 @@ func (b *backends) RoundTrip(r *http.Request) (resp *http.Response, err error) {
 		if body != nil {
 			try.Body = io.NopCloser(body) // a transport closes it when it fails
 		}
-		transport, scheme := to.chooseTransport(chooseProtocol(c.Options.Protocol, at.Protocol), c.backend.TLS)
+		transport, scheme := to.chooseTransport(c.chooseProtocol(at.Protocol), c.backend.TLS, r.Header.Get("Upgrade") != "")
 		try.URL = new(*r.URL)
 		try.URL.Scheme, try.URL.Host, c.pod = scheme, at.Address, at.Address
 		if resp, err = transport.RoundTrip(try); err == nil && cookie.Name != "" && findPod(r, cookie, []feed.Endpoint{at}) < 0 { //nolint:bodyclose // the proxy does
@@ -66,11 +65,15 @@ func (b *backends) RoundTrip(r *http.Request) (resp *http.Response, err error) {
 }
 
 // chooseProtocol returns how a pod is asked, by what its rule and the port of its Service say.
-func chooseProtocol(rule, port string) string {
-	if rule == "GRPC" && port == "HTTPS" {
+func (c *call) chooseProtocol(port string) string {
+	switch rule := c.Options.Protocol; {
+	case rule == "GRPC" && port == "HTTPS":
 		return "GRPCS"
+	case rule == "AUTO_HTTP" && c.visit.Scheme == "https":
+		return "HTTPS"
+	default:
+		return cmp.Or(rule, port)
 	}
-	return cmp.Or(rule, port)
 }
 
 // tryEndpoints calls try with the endpoints of a call's backend, in random order, until it does not
@@ -113,12 +116,4 @@ func (b *backends) tryEndpoints(ctx context.Context, c *call, prefer func([]feed
 		b.daemon.tell(feed.Trouble{Owner: c.Owner, Backend: key, Refused: refused})
 	}
 	return fmt.Errorf("%s port %s: %w", c.backend.Service, cmp.Or(c.backend.Port.Name, strconv.Itoa(int(c.backend.Port.Number))), err)
-}
-
-// dropForeignUpgrades removes wishes for another protocol than WebSocket. The proxy would pass
-// any on, and what follows then is past all rules.
-func dropForeignUpgrades(h http.Header) {
-	if u := h.Get("Upgrade"); u != "" && !strings.EqualFold(u, "websocket") {
-		h.Del("Upgrade")
-	}
 }

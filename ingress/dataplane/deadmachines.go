@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/url"
 	"sync"
 	"time"
 
@@ -26,12 +27,18 @@ type call struct {
 	backend  *route.Backend
 	targets  targets // as they were when the rule was found
 	udp      bool
-	port     int // as the client knows it
 	end      context.CancelCauseFunc
 	silence  *silence    // of the pod; nil: it has no limit
 	deadline *time.Timer // nil: there is none
 	pod      string      // the address that was asked last
 	status   int         // of the answer; 0: there is none yet
+
+	// The fields below are of a client's request alone.
+	visit   route.Visit
+	table   *route.Table // that has the rule
+	target  *url.URL     // by which the pod is asked
+	vouched http.Header  // what the pod gets in place of the client's headers with these names
+	answer  http.Header  // that the client gets
 }
 
 type callKey struct{}

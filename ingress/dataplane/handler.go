@@ -1,7 +1,6 @@
 package dataplane
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -12,7 +11,6 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/netip"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -57,34 +55,52 @@ func (b *buffers) Put(one []byte) { b.pool.Put((*buffer)(one)) }
 
 // serveRequest answers a request that has come to a port.
 func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *servedPort) {
-	c, began := &call{port: port.Number, targets: port.targets}, time.Now()
+	c := &call{visit: newVisit(r, port.Number), targets: port.targets}
 	if h.accessLog != nil {
 		rec := &recorder{ResponseWriter: w}
 		w = rec
-		defer h.logRequest(rec, r, c, began)
+		defer h.logRequest(rec, r, c, time.Now())
 	}
-	host := nameHost(r.Host)
-	table := findTable(w, r, port.Port, host)
-	if table == nil {
+	if c.table = findTable(w, r, port.Port, c.visit.Host); c.table == nil {
 		return
 	}
-	if c.Rule = table.Find(host, r); c.Rule == nil {
-		refuseRequest(w, r, "no Ingress or route leads "+host+r.URL.Path+" anywhere", http.StatusNotFound)
+	if c.Rule = c.table.Find(c.visit.Host, r); c.Rule == nil {
+		refuseRequest(w, r, "no Ingress or route leads "+c.visit.Host+r.URL.Path+" anywhere", http.StatusNotFound)
 		return
 	}
-	if o := &c.Options; r.TLS == nil && (o.ForceHTTPS || o.PreferHTTPS && h.certs.hasCertificate(table, host)) {
-		to := *r.URL
-		to.Scheme, to.Host = "https", host
-		http.Redirect(w, r, to.String(), http.StatusPermanentRedirect)
+	h.serveRule(w, r, c)
+}
+
+func newVisit(r *http.Request, port int) route.Visit {
+	from, _ := netip.ParseAddrPort(r.RemoteAddr) // the server has written it
+	v := route.Visit{Request: r, Client: from.Addr().Unmap().WithZone(""), Scheme: "http", Host: nameHost(r.Host), Port: port}
+	if r.TLS != nil {
+		v.Scheme = "https"
+	}
+	return v
+}
+
+// serveRule answers a request as its rule says. Redirects come before guards, as in nginx.
+func (h *handler) serveRule(w http.ResponseWriter, r *http.Request, c *call) {
+	began := time.Now()
+	if h.answerRedirect(w, c) {
 		return
 	}
 	c.backend = c.chooseBackend(r)
-	if cors := &c.backend.Filters.CORS; cors.IsPreflight(r) {
-		cors.SetHeaders(w.Header(), r.Header)
+	cors := &c.backend.Filters.CORS
+	if cors.SetHeaders(w.Header(), r.Header); cors.IsPreflight(r) {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
-	if !h.door.letIn(w, r, c.Options.Access) || answerRedirect(w, r, &c.Options) || answerWithoutPod(w, r, c, host) {
+	if !h.door.letIn(w, r, c) {
+		return
+	}
+	clear(w.Header()) // those of CORS were for a refusal
+	if answerWithoutPod(w, r, c) {
+		return
+	}
+	if c.target = c.FindTarget(c.visit, c.backend); c.target == nil {
+		refuseRequest(w, r, `the rewritten path has ".."`, http.StatusBadRequest)
 		return
 	}
 	if limit := c.Options.MaxBody; limit > 0 {
@@ -94,10 +110,11 @@ func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *ser
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, limit)
 	}
-	dropForeignUpgrades(r.Header)
+	dropHTTPUpgrades(r.Header)
 	defer c.countLoad()()
 	r, end := c.begin(r)
 	defer func() { end(); h.metrics.countRequest(c, time.Since(began)) }()
+	c.answer = w.Header()
 	h.proxy.ServeHTTP(w, r)
 }
 
@@ -137,15 +154,13 @@ func (c *call) chooseBackend(r *http.Request) *route.Backend {
 }
 
 // answerWithoutPod answers a request that its route redirects, or has no backend for.
-func answerWithoutPod(w http.ResponseWriter, r *http.Request, c *call, host string) bool {
+func answerWithoutPod(w http.ResponseWriter, r *http.Request, c *call) bool {
 	f := &c.backend.Filters
 	switch {
 	case f.Redirect != nil:
 		from := *r.URL
-		if from.Scheme, from.Host = "http", host; r.TLS != nil {
-			from.Scheme = "https"
-		}
-		w.Header().Set("Location", f.Redirect.Locate(from, c.port, c.Match.Path))
+		from.Scheme, from.Host = c.visit.Scheme, c.visit.Host
+		w.Header().Set("Location", f.Redirect.Locate(from, c.visit.Port, c.Match.Path))
 		f.CORS.SetHeaders(w.Header(), r.Header)
 		route.EditHeader(w.Header(), f.Response)
 		w.WriteHeader(f.Redirect.Code)
@@ -157,32 +172,18 @@ func answerWithoutPod(w http.ResponseWriter, r *http.Request, c *call, host stri
 	return true
 }
 
-// rewriteAnswer is called when a pod begins to answer.
-func rewriteAnswer(resp *http.Response) error {
-	c := findCall(resp.Request.Context())
-	if c == nil {
-		return nil
+// answerRedirect sends the client elsewhere, or to TLS, if the Ingress wants that.
+func (h *handler) answerRedirect(w http.ResponseWriter, c *call) bool {
+	v, o := c.visit, &c.Options
+	to, code := c.FindRedirect(v)
+	if code == 0 && v.Scheme == "http" && (o.ForceHTTPS || o.PreferHTTPS && h.certs.hasCertificate(c.table, v.Host)) {
+		to, code = "https://"+v.URLHost()+v.Target(), http.StatusPermanentRedirect
 	}
-	if c.status = resp.StatusCode; c.status == http.StatusSwitchingProtocols {
-		c.liftDeadline()
+	if code != 0 {
+		w.Header().Set("Location", to)
+		w.WriteHeader(code)
 	}
-	c.watchSilence(resp)
-	c.backend.Filters.CORS.SetHeaders(resp.Header, resp.Request.Header)
-	route.EditHeader(resp.Header, c.backend.Filters.Response)
-	return nil
-}
-
-// answerRedirect sends the client elsewhere if the Ingress wants that.
-func answerRedirect(w http.ResponseWriter, r *http.Request, o *route.Options) bool {
-	switch {
-	case o.Redirect != "":
-		http.Redirect(w, r, o.Redirect, o.RedirectCode)
-	case o.AppRoot != "" && r.URL.Path == "/":
-		http.Redirect(w, r, o.AppRoot, http.StatusFound)
-	default:
-		return false
-	}
-	return true
+	return code != 0
 }
 
 // nameHost returns the name in a Host header, which may have a port.
@@ -194,45 +195,6 @@ func nameHost(host string) string {
 		return a.String()
 	}
 	return host
-}
-
-// rewriteRequest prepares the request to the pod: it has the client's own host, and says who the
-// client is. What the client says about that itself is not believed.
-func rewriteRequest(p *httputil.ProxyRequest) {
-	c := findCall(p.In.Context())
-	if c == nil {
-		return
-	}
-	p.Out.Host = cmp.Or(c.backend.Filters.Host, p.In.Host)
-	dropClaims(p.Out.Header)
-	p.SetXForwarded()
-	p.Out.Header.Set("X-Forwarded-Scheme", p.Out.Header.Get("X-Forwarded-Proto"))
-	p.Out.Header.Set("X-Forwarded-Port", strconv.Itoa(c.port))
-	if client, _, err := net.SplitHostPort(p.In.RemoteAddr); err == nil {
-		p.Out.Header.Set("X-Real-Ip", client)
-	}
-	if to := c.RewritePath(p.In.URL.Path); to != p.In.URL.Path {
-		p.Out.URL.Path, p.Out.URL.RawPath = to, ""
-	}
-	if edit := c.backend.Filters.Path; edit != nil {
-		edit.Apply(p.Out.URL, c.Match.Path)
-	}
-	route.EditHeader(p.Out.Header, c.backend.Filters.Request)
-	if host := p.Out.Header.Get("Host"); host != "" { // a filter has set it
-		p.Out.Host = host
-	}
-	dropForeignUpgrades(p.Out.Header)
-}
-
-// dropClaims removes what a client says of itself in the place of a proxy. To many programs, such as
-// those behind WSGI and FastCGI, X_Real_Ip is the same header as X-Real-Ip.
-func dropClaims(h http.Header) {
-	for name := range h {
-		switch plain := strings.ReplaceAll(strings.ToLower(name), "_", "-"); {
-		case plain == "forwarded", plain == "x-real-ip", strings.HasPrefix(plain, "x-forwarded-"):
-			delete(h, name)
-		}
-	}
 }
 
 func (h *handler) answerError(w http.ResponseWriter, r *http.Request, err error) {

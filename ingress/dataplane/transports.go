@@ -31,19 +31,25 @@ type way struct {
 	check dialCheck       // may be nil
 	plain *http.Transport // HTTP/1.1, and HTTP/2 where the pod offers it by TLS
 	http2 *http.Transport // HTTP/2 without TLS, for gRPC
+	http1 *http.Transport // for an Upgrade, which HTTP/2 does not have
 
-	mu       sync.Mutex                 // guards the field below
-	verified map[string]*http.Transport // by the key of a route.BackendTLS
+	mu       sync.Mutex // guards the field below
+	verified map[verifiedKey]*http.Transport
+}
+
+type verifiedKey struct {
+	policy  string // the key of a route.BackendTLS
+	upgrade bool
 }
 
 // dialCheck is asked about the address that is connected to, whatever DNS has said before.
 type dialCheck func(ctx context.Context, network, address string, _ syscall.RawConn) error
 
 func newWay(check dialCheck) *way {
-	w := &way{check: check, verified: map[string]*http.Transport{}}
+	w := &way{check: check, verified: map[verifiedKey]*http.Transport{}}
 	// Pods have certificates of their own making; the way to them is the pod network.
 	trusting := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12} //nolint:gosec // as ingress-nginx has it by default
-	w.plain, w.http2 = w.newTransport(trusting), w.newTransport(trusting.Clone())
+	w.plain, w.http2, w.http1 = w.newTransport(trusting.Clone(), true), w.newTransport(trusting.Clone(), true), w.newTransport(trusting, false)
 	w.http2.Protocols = &http.Protocols{}
 	w.http2.Protocols.SetUnencryptedHTTP2(true)
 	w.http2.Protocols.SetHTTP2(true)
@@ -58,30 +64,35 @@ func (w *way) dial(ctx context.Context, network, address string) (net.Conn, erro
 	return d.DialContext(ctx, network, address)
 }
 
-func (w *way) newTransport(c *tls.Config) *http.Transport {
+func (w *way) newTransport(c *tls.Config, http2 bool) *http.Transport {
 	return &http.Transport{
 		DialContext: w.dial, TLSClientConfig: c,
 		IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: idlePerPod, TLSHandshakeTimeout: dialTimeout,
-		DisableCompression: true, ForceAttemptHTTP2: true,
+		DisableCompression: true, ForceAttemptHTTP2: http2,
 	}
 }
 
 // chooseTransport returns the transport and the scheme for a protocol as Options have it.
-func (w *way) chooseTransport(protocol string, policy *route.BackendTLS) (*http.Transport, string) {
+func (w *way) chooseTransport(protocol string, policy *route.BackendTLS, upgrade bool) (*http.Transport, string) {
+	scheme := "http"
+	if protocol == "HTTPS" || protocol == "GRPCS" {
+		scheme = "https"
+	}
 	switch {
 	case policy != nil:
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if w.verified[policy.Key] == nil {
-			w.verified[policy.Key] = w.newTransport(newBackendTLS(policy))
+		key := verifiedKey{policy.Key, upgrade}
+		if w.verified[key] == nil {
+			w.verified[key] = w.newTransport(newBackendTLS(policy), !upgrade)
 		}
-		return w.verified[policy.Key], "https"
-	case protocol == "HTTPS" || protocol == "GRPCS":
-		return w.plain, "https"
+		return w.verified[key], "https"
+	case upgrade:
+		return w.http1, scheme
 	case protocol == "GRPC":
-		return w.http2, "http"
+		return w.http2, scheme
 	default:
-		return w.plain, "http"
+		return w.plain, scheme
 	}
 }
 
@@ -89,11 +100,11 @@ func (w *way) chooseTransport(protocol string, policy *route.BackendTLS) (*http.
 func (w *way) keepTransports(keys map[string]bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	maps.DeleteFunc(w.verified, func(key string, t *http.Transport) bool {
-		if !keys[key] {
+	maps.DeleteFunc(w.verified, func(key verifiedKey, t *http.Transport) bool {
+		if !keys[key.policy] {
 			t.CloseIdleConnections()
 		}
-		return !keys[key]
+		return !keys[key.policy]
 	})
 }
 

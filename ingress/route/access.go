@@ -126,6 +126,11 @@ func readRanges(text string) (out []netip.Prefix, err error) {
 	return out, nil
 }
 
+// isOpen reports whether everybody may send requests.
+func (a Access) isOpen() bool {
+	return a.Closed == "" && len(a.Allowed)+len(a.Denied) == 0 && a.Users.Name == ""
+}
+
 // LetsIn reports whether requests may come from an address.
 func (a Access) LetsIn(from netip.Addr) bool {
 	has := func(p netip.Prefix) bool { return p.Contains(from) }

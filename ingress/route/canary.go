@@ -24,7 +24,7 @@ const (
 
 // readCanary returns nil if the Ingress is an ordinary one.
 func readCanary(i *networkingv1.Ingress) *canary {
-	get := func(name string) string { return i.Annotations[annotationPrefix+name] }
+	get := func(name string) string { return readText(i, name) }
 	if !readFlag(i, "canary", false) {
 		return nil
 	}
@@ -75,7 +75,7 @@ func (c *canary) chooseBackend(r *http.Request) (int, bool) {
 // They must be of its namespace, and keep their own options: a canary opens no door.
 func (t *Table) addCanary(i *networkingv1.Ingress, c *canary) {
 	alone := NewListenerTable()
-	alone.addRules(i)
+	alone.addRules(i, nil)
 	for host, rules := range alone.byHost {
 		for _, own := range rules {
 			main := t.findTwin(host, own)

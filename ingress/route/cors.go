@@ -26,7 +26,7 @@ type CORS struct {
 
 // readCORS reads the annotations, with the defaults of ingress-nginx.
 func readCORS(i *networkingv1.Ingress) (c CORS) {
-	get := func(name string) string { return strings.TrimSpace(i.Annotations[annotationPrefix+name]) }
+	get := func(name string) string { return readText(i, name) }
 	if !readFlag(i, "enable-cors", false) {
 		return c
 	}

@@ -55,7 +55,7 @@ type PathEdit struct {
 func (e *PathEdit) Apply(u *url.URL, m Path) {
 	path := e.With
 	if e.PrefixOnly {
-		rest, ok := strings.CutPrefix(mergeSlashes(u.EscapedPath()), m.Text)
+		rest, ok := strings.CutPrefix(mergeSlashes(escapeURL(rawPath(u), "")), m.Text)
 		if !ok || rest != "" && rest[0] != '/' { // the client has escaped some of the prefix
 			rest = (&url.URL{Path: strings.TrimPrefix(mergeSlashes(u.Path), m.Text)}).EscapedPath()
 		}
@@ -85,6 +85,7 @@ func (r *Redirect) Locate(from url.URL, port int, m Path) string {
 	usual := map[string]int{"http": 80, "https": 443}
 	port = cmp.Or(r.Port, usual[r.Scheme], port)
 	to := from
+	to.RawPath = escapeURL(from.RawPath, "")
 	to.User, to.Scheme, to.Host = nil, cmp.Or(r.Scheme, from.Scheme), cmp.Or(r.Host, from.Host)
 	if strings.Contains(to.Host, ":") {
 		to.Host = "[" + to.Host + "]"

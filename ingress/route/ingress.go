@@ -26,11 +26,11 @@ func NewTable(all []*networkingv1.Ingress) *Table {
 		loneCanaries: map[types.NamespacedName][]string{},
 	}
 	sorted := slices.SortedFunc(slices.Values(all), CompareAge)
-	for _, i := range sorted {
-		if readCanary(i) == nil {
-			t.addRules(i)
-			t.addCertificates(i)
-		}
+	ordinary := slices.DeleteFunc(slices.Clone(sorted), func(i *networkingv1.Ingress) bool { return readCanary(i) != nil })
+	regex := findRegexHosts(ordinary...)
+	for _, i := range ordinary {
+		t.addRules(i, regex)
+		t.addCertificates(i)
 	}
 	for _, i := range sorted {
 		if c := readCanary(i); c != nil {
@@ -41,9 +41,9 @@ func NewTable(all []*networkingv1.Ingress) *Table {
 	return t
 }
 
-func (t *Table) addRules(i *networkingv1.Ingress) {
+func (t *Table) addRules(i *networkingv1.Ingress, regex regexHosts) {
 	options := readOptions(i)
-	filters := Filters{Host: i.Annotations[annotationPrefix+"upstream-vhost"], CORS: readCORS(i)}
+	filters := Filters{Host: readText(i, "upstream-vhost"), CORS: readCORS(i)}
 	add := func(host string, b *networkingv1.IngressBackend, path Path, fallback bool) {
 		if b == nil || b.Service == nil {
 			return // a resource as the backend is for controllers that know it
@@ -51,13 +51,7 @@ func (t *Table) addRules(i *networkingv1.Ingress) {
 		r := &Rule{
 			Owner:    Owner{KindIngress, types.NamespacedName{Namespace: i.Namespace, Name: i.Name}, i.UID},
 			Backends: []Backend{{Service: types.NamespacedName{Namespace: i.Namespace, Name: b.Service.Name}, Port: b.Service.Port, Weight: 1, Filters: filters}},
-			Match:    Match{Path: path}, Options: options, fallback: fallback,
-		}
-		if c := &r.Options.Cookie; c.Path == "" { // else two services of a host would take each other's cookie
-			c.Path = "/"
-			if path.Pattern == nil {
-				c.Path = cmp.Or(path.Text, "/")
-			}
+			Match:    Match{Path: path}, Options: options.forPath(i, path), fallback: fallback,
 		}
 		t.Add(strings.ToLower(host), r)
 		if fallback && t.fallback == nil {
@@ -66,14 +60,15 @@ func (t *Table) addRules(i *networkingv1.Ingress) {
 	}
 	var patterns Patterns
 	for _, r := range i.Spec.Rules {
-		if r.HTTP == nil {
+		if r.HTTP == nil || len(r.HTTP.Paths) == 0 {
 			continue
 		}
 		for _, p := range r.HTTP.Paths {
-			if m, err := readPath(p.Path, p.PathType, options.regex, &patterns); err == nil { // else ListUnserved tells
-				m.written = p.Path
-				add(r.Host, &p.Backend, m, false)
-			}
+			m, _ := readPath(p, regex.holdFor(r.Host, i.Namespace, !options.Access.isOpen()), &patterns) // ListUnserved tells
+			add(r.Host, &p.Backend, m, false)
+		}
+		if options.AppRoot != "" && readCanary(i) == nil { // it is for the host, whatever paths the Ingress has
+			add(r.Host, &r.HTTP.Paths[0].Backend, Path{Text: "/", Exact: true}, false)
 		}
 	}
 	for _, host := range listHosts(i) {
@@ -128,7 +123,7 @@ func listHosts(i *networkingv1.Ingress) (out []string) {
 }
 
 // compareRules orders the rules of a host: the longest path first, of equal ones the exact one
-// (KEP-1453).
+// (KEP-1453), then that of whole parts.
 func compareRules(a, b *Rule) int {
 	order := func(is bool) int {
 		if is {
@@ -140,5 +135,6 @@ func compareRules(a, b *Rule) int {
 		cmp.Compare(order(a.fallback), order(b.fallback)),
 		cmp.Compare(len(b.Match.Path.Text), len(a.Match.Path.Text)),
 		cmp.Compare(order(b.Match.Path.Exact), order(a.Match.Path.Exact)),
+		cmp.Compare(order(a.Match.Path.partial), order(b.Match.Path.partial)),
 	)
 }

@@ -2,6 +2,7 @@ package route
 
 import (
 	"net/http"
+	"net/url"
 	"regexp"
 	"strings"
 )
@@ -36,16 +37,29 @@ func (m *Match) matches(r *http.Request, path string) bool {
 			return false
 		}
 	}
-	if len(m.Query) == 0 {
-		return true
-	}
-	query := r.URL.Query()
 	for _, f := range m.Query {
-		if !query.Has(f.Name) || !f.matches(query.Get(f.Name)) {
+		if value, has := findParameter(r.URL.RawQuery, f.Name); !has || !f.matches(value) {
 			return false
 		}
 	}
 	return true
+}
+
+// findParameter returns the first value with that name. Unlike [url.ParseQuery] it passes over none
+// for having ";" or a bare "%": the pod gets these, too.
+func findParameter(query, name string) (string, bool) {
+	unescape := func(text string) string {
+		if plain, err := url.QueryUnescape(text); err == nil {
+			return plain
+		}
+		return text
+	}
+	for pair := range strings.SplitSeq(query, "&") {
+		if key, value, _ := strings.Cut(pair, "="); unescape(key) == name {
+			return unescape(value), true
+		}
+	}
+	return "", false
 }
 
 func (f Field) matches(value string) bool {

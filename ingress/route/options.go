@@ -40,11 +40,12 @@ type Options struct {
 	AppRoot string
 	// Cookie keeps a client with one pod, if it has a name.
 	Cookie Cookie
-	// Protocol is how the backend is asked: "HTTP", "HTTPS", "GRPC" or "GRPCS".
+	// Protocol is how the backend is asked: "HTTP", "HTTPS", "GRPC", "GRPCS", or "AUTO_HTTP" for the client's scheme.
 	Protocol string
+	// ForwardedPrefix is told to the backend of a rewritten path, if it is set.
+	ForwardedPrefix string
 
-	regex   bool
-	rewrite string // may name groups of a regular expression, as $1
+	rewrite string // like Redirect, AppRoot and ForwardedPrefix it may have variables, as $1
 }
 
 // Cookie describes the one that keeps a client with its pod.
@@ -54,16 +55,13 @@ type Cookie struct {
 	Secure                       bool
 }
 
-// maxGroups bounds how often a rewritten path may repeat the client's.
-const maxGroups = 16
-
 const annotationPrefix = "nginx.ingress.kubernetes.io/"
 
 // knownAnnotations are carried out. The bodies of requests and answers are passed on as they
 // come, so what asks for that, or sets the size of buffers, is too.
 func knownAnnotations() []string {
 	return []string{
-		"proxy-body-size", "ssl-redirect", "force-ssl-redirect", "backend-protocol", "use-regex", "rewrite-target",
+		"proxy-body-size", "ssl-redirect", "force-ssl-redirect", "backend-protocol", "use-regex", "rewrite-target", "x-forwarded-prefix", "preserve-trailing-slash",
 		"proxy-connect-timeout", "proxy-send-timeout", "proxy-read-timeout",
 		"whitelist-source-range", "allowlist-source-range", "denylist-source-range", "auth-type", "auth-secret", "auth-secret-type", "auth-realm",
 		"affinity", "affinity-mode", "session-cookie-name", "session-cookie-path", "session-cookie-domain", "session-cookie-samesite",
@@ -116,14 +114,14 @@ func ListClosed(i *networkingv1.Ingress) (out []string) {
 
 // ListUnserved returns the paths that lead nowhere here, each with the reason.
 func ListUnserved(i *networkingv1.Ingress) (out []string) {
-	regex := readOptions(i).regex
+	regex := findRegexHosts(i)
 	var patterns Patterns
 	for _, r := range i.Spec.Rules {
 		if r.HTTP == nil {
 			continue
 		}
 		for _, p := range r.HTTP.Paths {
-			if _, err := readPath(p.Path, p.PathType, regex, &patterns); err != nil {
+			if _, err := readPath(p, regex.holdFor(r.Host, i.Namespace, false), &patterns); err != nil {
 				out = append(out, r.Host+p.Path+" "+err.Error())
 			} else if p.Backend.Service == nil {
 				out = append(out, r.Host+p.Path+" has a backend that is no Service")
@@ -137,16 +135,18 @@ func ListUnserved(i *networkingv1.Ingress) (out []string) {
 }
 
 func readOptions(i *networkingv1.Ingress) Options {
-	get := func(name string) string { return i.Annotations[annotationPrefix+name] }
+	get := func(name string) string { return readText(i, name) }
 	access, _ := readAccess(i)
 	o := Options{
-		Access: access, AppRoot: get("app-root"), Unlogged: !readFlag(i, "enable-access-log", true),
-		Protocol: strings.ToUpper(get("backend-protocol")), rewrite: get("rewrite-target"),
-		ForceHTTPS: readFlag(i, "force-ssl-redirect", false), PreferHTTPS: len(i.Spec.TLS) > 0 && readFlag(i, "ssl-redirect", true),
+		Access: access, Unlogged: !readFlag(i, "enable-access-log", true),
+		Protocol:   strings.ToUpper(get("backend-protocol")),
+		ForceHTTPS: readFlag(i, "force-ssl-redirect", false), PreferHTTPS: readFlag(i, "ssl-redirect", true),
 	}
-	o.regex = readFlag(i, "use-regex", false) || strings.Contains(o.rewrite, "$")
-	if strings.Count(o.rewrite, "$") > maxGroups {
-		o.Access.Closed = fmt.Sprintf("its rewrite-target names more than %d groups", maxGroups)
+	if isUnderstood("app-root", get("app-root")) {
+		o.AppRoot = get("app-root")
+	}
+	if strings.Count(get("rewrite-target"), "$") > maxVariables {
+		o.Access.Closed = fmt.Sprintf("its rewrite-target names more than %d groups", maxVariables)
 	}
 	if size, err := units.RAMInBytes(get("proxy-body-size")); err == nil {
 		o.MaxBody = size
@@ -170,6 +170,27 @@ func readOptions(i *networkingv1.Ingress) Options {
 		o.Cookie.MaxAge, _ = strconv.Atoi(cmp.Or(get("session-cookie-max-age"), get("session-cookie-expires"))) // without: 0
 	}
 	o.ConnectTimeout, o.SendTimeout, o.Timeout = readSeconds(get("proxy-connect-timeout")), readSeconds(get("proxy-send-timeout")), readSeconds(get("proxy-read-timeout"))
+	return o
+}
+
+// challengePath is where an authority of ACME asks for the proof that a host is one's own, without TLS or a login.
+const challengePath = "/.well-known/acme-challenge"
+
+// forPath returns the options of an Ingress for one of its paths.
+func (o Options) forPath(i *networkingv1.Ingress, path Path) Options {
+	if o.rewrite = readRewrite(i, path.written); o.rewrite != "" {
+		o.ForwardedPrefix = readText(i, "x-forwarded-prefix")
+	}
+	if c := &o.Cookie; c.Path == "" { // else two services of a host would take each other's cookie
+		c.Path = "/"
+		if path.Pattern == nil {
+			c.Path = cmp.Or(path.Text, "/")
+		}
+	}
+	if strings.HasPrefix(path.written, challengePath) { // ingress-nginx's no-auth-locations and no-tls-redirect-locations
+		o.ForceHTTPS, o.PreferHTTPS = false, false
+		o.Access = Access{Closed: o.Access.Closed, Allowed: o.Access.Allowed, Denied: o.Access.Denied}
+	}
 	return o
 }
 

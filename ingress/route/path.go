@@ -1,7 +1,9 @@
 package route
 
 import (
+	"cmp"
 	"regexp"
+	"slices"
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -15,39 +17,83 @@ type Path struct {
 	// Pattern matches in place of Text, which then only orders.
 	Pattern *regexp.Regexp
 
-	written string // as an Ingress has it
+	partial  bool   // Text may end within a part
+	caseless bool   // and may have any case
+	written  string // as an Ingress has it
 }
 
-// readPath reads the path of an Ingress. What is left to the implementation is a prefix, also
-// in the form /path/* that tutorials print. Where an annotation says so it is a regular
-// expression; then a prefix with groups is one, too, as in manifests from before ingress-nginx
-// refused that.
-func readPath(path string, kind *networkingv1.PathType, regex bool, patterns *Patterns) (Path, error) {
-	free := kind == nil || *kind == networkingv1.PathTypeImplementationSpecific
+// readPath reads the path of an Ingress. What is left to the implementation is a prefix of characters, as in
+// ingress-nginx, also in the form /path/* that tutorials print. With regex all but exact paths are regular
+// expressions, and none minds the case. With an error the path is taken literally.
+func readPath(p networkingv1.HTTPIngressPath, regex bool, patterns *Patterns) (m Path, err error) {
+	m = Path{Text: p.Path, caseless: regex, written: p.Path}
+	free := p.PathType == nil || *p.PathType == networkingv1.PathTypeImplementationSpecific
 	switch {
-	case !free && *kind == networkingv1.PathTypeExact:
-		return Path{Text: path, Exact: true}, nil
-	case regex && (free || strings.ContainsAny(path, `()[]|*+?^$\`)):
-		re, err := patterns.Compile("^(?i:" + path + ")")
-		if err != nil {
-			return Path{}, err
+	case !free && *p.PathType == networkingv1.PathTypeExact:
+		m.Exact = true
+		return m, nil
+	case regex && regexp.QuoteMeta(p.Path) != p.Path:
+		if m.Pattern, err = patterns.Compile("^(?i:" + p.Path + ")"); err == nil {
+			return m, nil
 		}
-		return Path{Text: path, Pattern: re}, nil
 	case free:
-		path = strings.TrimSuffix(path, "*")
+		m.Text = strings.TrimSuffix(m.Text, "*")
 	}
-	return Path{Text: strings.TrimSuffix(path, "/")}, nil
+	text, whole := strings.CutSuffix(m.Text, "/")
+	m.Text, m.partial = text, (free || regex) && !whole && text != ""
+	return m, err
 }
 
 func (m Path) matches(path string) bool {
-	switch {
-	case m.Pattern != nil:
+	if m.Pattern != nil {
 		return m.Pattern.MatchString(path)
-	case m.Exact:
-		return path == m.Text
 	}
-	rest, ok := strings.CutPrefix(path, m.Text)
-	return ok && (rest == "" || rest[0] == '/' || m.Text == "")
+	if len(path) < len(m.Text) {
+		return false
+	}
+	start, rest := path[:len(m.Text)], path[len(m.Text):]
+	if start != m.Text && (!m.caseless || !strings.EqualFold(start, m.Text)) {
+		return false
+	}
+	return rest == "" || !m.Exact && (m.partial || rest[0] == '/' || m.Text == "")
+}
+
+// regexHosts has the hosts whose paths are regular expressions, each with the namespaces that ask for that.
+type regexHosts map[string]map[string]bool
+
+// findRegexHosts follows ingress-nginx: use-regex, or a rewrite-target that changes a path, holds for all
+// Ingresses of a host.
+func findRegexHosts(all ...*networkingv1.Ingress) regexHosts {
+	found := regexHosts{}
+	for _, i := range all {
+		asks := func(p networkingv1.HTTPIngressPath) bool {
+			return readFlag(i, "use-regex", false) || readRewrite(i, p.Path) != ""
+		}
+		for _, r := range i.Spec.Rules {
+			if host := strings.ToLower(r.Host); r.HTTP != nil && slices.ContainsFunc(r.HTTP.Paths, asks) {
+				if found[host] == nil {
+					found[host] = map[string]bool{}
+				}
+				found[host][i.Namespace] = true
+			}
+		}
+	}
+	return found
+}
+
+// holdFor reports whether the paths of an Ingress are regular expressions. These match more, so another namespace
+// makes them so only where that widens a guard, and no way around one.
+func (all regexHosts) holdFor(host, namespace string, guarded bool) bool {
+	asking := all[strings.ToLower(host)]
+	return asking[namespace] || guarded && len(asking) > 0
+}
+
+// readRewrite returns the rewrite-target for a path; empty: requests keep theirs.
+func readRewrite(i *networkingv1.Ingress, path string) string {
+	if to := readText(i, "rewrite-target"); to != cmp.Or(path, "/") {
+		return to
+	}
+	return ""
 }
 
 // hasDots reports whether a path has a part "." or "..". Clients resolve them before they ask; a
@@ -68,21 +114,4 @@ func mergeSlashes(path string) string {
 		path = strings.ReplaceAll(path, "//", "/")
 	}
 	return path
-}
-
-// numbered is a group of a regular expression in the path to rewrite to.
-var numbered = regexp.MustCompile(`\$(\d+)`)
-
-// RewritePath returns the path under which the backend is asked.
-func (r *Rule) RewritePath(path string) string {
-	to := r.Options.rewrite
-	if to == "" {
-		return path
-	}
-	if r.Match.Path.Pattern == nil {
-		return numbered.ReplaceAllString(to, "")
-	}
-	path = mergeSlashes(path)
-	to = numbered.ReplaceAllString(to, "$${$1}") // or $1x would be a group named 1x
-	return string(r.Match.Path.Pattern.ExpandString(nil, to, path, r.Match.Path.Pattern.FindStringSubmatchIndex(path)))
 }

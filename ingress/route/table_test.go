@@ -91,10 +91,36 @@ func TestRequestsGoWhereTheClosestRuleSays(t *testing.T) {
 	} {
 		got, rewritten := "", ""
 		if r := table.Find(c.host, get(c.path)); r != nil {
-			got, rewritten = r.Backends[0].Service.Name, r.RewritePath(c.path)
+			got, rewritten = r.Backends[0].Service.Name, r.FindTarget(route.Visit{Request: get(c.path)}, &r.Backends[0]).Path
 		}
 		if got != c.want || rewritten != c.rewritten {
 			t.Errorf("%s: %s%s goes to %q as %q, want %q as %q", c.rule, c.host, c.path, got, rewritten, c.want, c.rewritten)
+		}
+	}
+}
+
+func TestAnotherNamespaceWidensGuardsButNoWayAroundThem(t *testing.T) {
+	t.Parallel()
+	guarded, theirs := newIngress("guarded", "a.example", path{prefix, "/", "guarded"}, path{prefix, "/x/admin", "admin"}), newIngress("theirs", "a.example", path{prefix, "/x", "theirs"})
+	guarded.Annotations["nginx.ingress.kubernetes.io/allowlist-source-range"] = "10.0.0.0/8"
+	theirs.Namespace, theirs.Annotations["nginx.ingress.kubernetes.io/use-regex"] = "other", "true"
+	table := route.NewTable([]*networkingv1.Ingress{guarded, theirs, newIngress("open", "a.example", path{prefix, "/pub", "open"})})
+	for at, want := range map[string]string{"/pub/a": "open", "/publish": "guarded", "/x/ADMIN": "admin"} {
+		if got := table.Find("a.example", get(at)).Backends[0].Service.Name; got != want {
+			t.Errorf("%s goes to %s, want %s", at, got, want)
+		}
+	}
+}
+
+func TestARuleSeesTheParametersThatThePodGets(t *testing.T) {
+	t.Parallel()
+	table := route.NewListenerTable()
+	table.Add("", &route.Rule{Match: route.Match{Query: []route.Field{{Name: "a", Value: "1;2"}}}})
+	for query, want := range map[string]bool{"a=1;2": true, "b=%&%61=1%3B2": true, "a=%&a=1%3B2": false, "b=0;a=1;2": false} {
+		r := get("/")
+		r.URL.RawQuery = query
+		if got := table.Find("a.example", r) != nil; got != want {
+			t.Errorf("%s matches: %t", query, got)
 		}
 	}
 }

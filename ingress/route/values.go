@@ -15,6 +15,11 @@ func readBool(text string) (value, ok bool) {
 	return value, err == nil
 }
 
+// readText returns the value of an annotation for ingress-nginx, which ignores spaces around it.
+func readText(i *networkingv1.Ingress, name string) string {
+	return strings.TrimSpace(i.Annotations[annotationPrefix+name])
+}
+
 // readFlag returns the value of an annotation for ingress-nginx, or otherwise if that is no boolean.
 func readFlag(i *networkingv1.Ingress, name string, otherwise bool) bool {
 	if value, ok := readBool(i.Annotations[annotationPrefix+name]); ok {
@@ -25,7 +30,14 @@ func readFlag(i *networkingv1.Ingress, name string, otherwise bool) bool {
 
 // isUnderstood reports whether an annotation that is carried out has a value that can be.
 func isUnderstood(name, value string) bool {
-	switch name {
+	switch value = strings.TrimSpace(value); name {
+	case "rewrite-target", "x-forwarded-prefix", "upstream-vhost", "permanent-redirect", "temporal-redirect":
+		return canExpand(value)
+	case "app-root": // a path of the same host
+		return strings.HasPrefix(value, "/") && !strings.HasPrefix(value, "//") && canExpand(value)
+	case "preserve-trailing-slash": // it always is
+		on, _ := readBool(value)
+		return on
 	case "ssl-redirect", "force-ssl-redirect", "use-regex", "enable-cors", "cors-allow-credentials", "canary", "enable-access-log", "session-cookie-secure":
 		_, ok := readBool(value)
 		return ok
@@ -41,7 +53,7 @@ func isUnderstood(name, value string) bool {
 		_, err := new(Patterns).Compile(value)
 		return err == nil
 	case "backend-protocol":
-		return slices.Contains([]string{"HTTP", "HTTPS", "GRPC", "GRPCS"}, strings.ToUpper(value))
+		return slices.Contains([]string{"HTTP", "HTTPS", "GRPC", "GRPCS", "AUTO_HTTP"}, strings.ToUpper(value))
 	case "affinity":
 		return value == "cookie"
 	}
