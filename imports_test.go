@@ -30,7 +30,7 @@ var allowed = map[string][]string{
 	"proxy":       {"api", "network", "internal"}, // internal: which ports the load balancer has granted
 	"policy":      {"api", "network"},
 	"ingress":     {"api"},
-	"dnsaddon":    {"api"},
+	"dnsaddon":    {"api", "internal"}, // internal: the reader of users' files
 	"localdisk":   {"api", "internal"},
 	"logs":        {"api"},
 	"upgrade":     {"api"},
@@ -38,7 +38,7 @@ var allowed = map[string][]string{
 	"monitor":     {"api"},
 	"dashboard":   {"api"},
 	"cloud":       {"api"},
-	"manifests":   {"api"},
+	"manifests":   {"api", "internal"}, // internal: the reader of users' files
 	"clusterset":  {"api", "network"},
 	"daemon": {
 		"api", "identity", "link", "network", "guard", "raftstore", "gossip", "apiserver", "logs",

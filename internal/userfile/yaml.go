@@ -1,0 +1,167 @@
+package userfile
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// parseDocuments returns the YAML documents of text that are not empty, up to the first error.
+// It expands no alias.
+func parseDocuments(text []byte) (all []*yaml.Node, _ error) {
+	for i, line := range bytes.Split(text, []byte("\n")) {
+		if !utf8.Valid(line) {
+			return nil, fmt.Errorf("line %d: it is not in UTF-8: save the file so", i+1)
+		}
+	}
+	for documents := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		var d yaml.Node
+		if err := documents.Decode(&d); errors.Is(err, io.EOF) {
+			return all, nil
+		} else if err != nil {
+			return all, errors.New(strings.TrimPrefix(err.Error(), "yaml: "))
+		}
+		if len(d.Content) > 0 && !isNull(d.Content[0]) {
+			all = append(all, d.Content[0])
+		}
+	}
+}
+
+func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
+
+// FindSyntaxError returns the line near which text stops being YAML, 0 if there is none or the
+// parser does not tell. It is for those who must not show the parser's words, which may quote a secret.
+func FindSyntaxError(text []byte) (line int) {
+	if _, err := parseDocuments(text); err != nil {
+		_, _ = fmt.Sscanf(err.Error(), "line %d:", &line) // else it stays 0
+	}
+	return line
+}
+
+// CheckOneDocument fails if text has several YAML documents: Kubernetes' decoders read the first,
+// and say nothing of the rest. What is no YAML passes, for its decoder refuses it.
+func CheckOneDocument(text []byte) error {
+	if all, _ := parseDocuments(text); len(all) > 1 {
+		return fmt.Errorf("line %d: only the first YAML document of this file is read", all[1].Line)
+	}
+	return nil
+}
+
+// CheckSeparators fails if a YAML document has one of its outermost keys twice, as when the ---
+// between two objects is missing. Kubernetes' decoders would drop the first in silence.
+func CheckSeparators(text []byte) error {
+	all, _ := parseDocuments(text)
+	for _, d := range all {
+		seen := map[string]int{}
+		for i := 0; d.Kind == yaml.MappingNode && i < len(d.Content); i += 2 {
+			key := d.Content[i]
+			if first, twice := seen[key.Value]; twice && key.Value != "<<" {
+				return fmt.Errorf("line %d repeats the key of line %d: is a --- missing between two objects?", key.Line, first)
+			}
+			seen[key.Value] = key.Line
+		}
+	}
+	return nil
+}
+
+// Setting is one key of a YAML file, with its value as it was typed: no is not false, nor is 010 8.
+type Setting struct {
+	Key  string
+	Line int
+	// Values has one text for a scalar, one for each item of a list or value of a map, and none
+	// if the key has no value.
+	Values []string
+	// Names has the keys of a map, in the order of Values.
+	Names  []string
+	IsList bool
+}
+
+// IsEmpty reports whether the key stands there without a value, or with null.
+func (s Setting) IsEmpty() bool { return len(s.Values) == 0 && !s.IsList }
+
+// ParseSettings returns the keys of all documents of text in the order of their lines. A value is a
+// scalar, or a list or map of scalars. Errors name the line.
+func ParseSettings(text []byte) (all []Setting, _ error) {
+	documents, err := parseDocuments(text)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range documents {
+		if all, err = appendSettings(all, d); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// appendSettings adds the keys of a map, also those that it merges in with <<.
+func appendSettings(all []Setting, document *yaml.Node) ([]Setting, error) {
+	if document.Kind != yaml.MappingNode {
+		return nil, fmt.Errorf("line %d: want key: value, with a space after the colon", document.Line)
+	}
+	lines := map[string]int{}
+	for _, s := range all {
+		lines[s.Key] = s.Line
+	}
+	own := map[string]int{}
+	for i := 0; i < len(document.Content); i += 2 {
+		key := document.Content[i]
+		if first, twice := lines[key.Value]; twice {
+			return nil, fmt.Errorf("line %d: %s is set in line %d already", key.Line, key.Value, first)
+		}
+		lines[key.Value], own[key.Value] = key.Line, key.Line
+	}
+	var values map[string]yaml.Node
+	if err := document.Decode(&values); err != nil {
+		return nil, fmt.Errorf("line %d: want a map whose keys are words", document.Line)
+	}
+	for key, value := range values {
+		s := Setting{Key: key, Line: value.Line}
+		if line, isOwn := own[key]; isOwn {
+			s.Line = line
+		}
+		if err := s.readValue(followAlias(&value)); err != nil {
+			return nil, err
+		}
+		all = append(all, s)
+	}
+	slices.SortFunc(all, func(a, b Setting) int { return cmp.Or(a.Line-b.Line, strings.Compare(a.Key, b.Key)) })
+	return all, nil
+}
+
+func (s *Setting) readValue(n *yaml.Node) error {
+	if n.Kind == yaml.ScalarNode {
+		if !isNull(n) {
+			s.Values = []string{n.Value}
+		}
+		return nil
+	}
+	s.IsList = n.Kind == yaml.SequenceNode
+	for i, item := range n.Content {
+		switch item = followAlias(item); {
+		case item.Kind == yaml.SequenceNode && s.IsList && len(item.Content) == 1 && item.Content[0].Kind == yaml.ScalarNode:
+			s.Values = append(s.Values, "["+item.Content[0].Value+"]") // an IPv6 address in its brackets
+		case item.Kind != yaml.ScalarNode:
+			return fmt.Errorf("line %d: %s: want plain values in its list or map; put this one in quotes", item.Line, s.Key)
+		case !s.IsList && i%2 == 0:
+			s.Names = append(s.Names, item.Value)
+		default:
+			s.Values = append(s.Values, item.Value)
+		}
+	}
+	return nil
+}
+
+func followAlias(n *yaml.Node) *yaml.Node {
+	if n.Kind == yaml.AliasNode {
+		return n.Alias
+	}
+	return n
+}
