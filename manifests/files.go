@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/yaml"
 
 	"skein.dev/skein/api/rootfile"
+	"skein.dev/skein/internal/userfile"
 )
 
 // file is a manifest as the directory lists it.
@@ -36,7 +37,7 @@ func listFiles(dir string) (all []file, _ error) {
 		return nil, nil
 	}
 	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), ".") || !slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(e.Name())) {
+		if strings.HasPrefix(e.Name(), ".") || !userfile.HasExtension(e.Name(), ".yaml", ".yml", ".json") {
 			continue
 		}
 		f := file{path: filepath.Join(dir, e.Name())}
@@ -51,12 +52,32 @@ func listFiles(dir string) (all []file, _ error) {
 	return all, err
 }
 
+// CheckFiles returns an error for each file of dir of which an [Applier] would apply nothing. It asks no API.
+func CheckFiles(dir string) (errs []error) {
+	files, err := listFiles(dir)
+	if err != nil {
+		return []error{err}
+	}
+	for _, f := range files {
+		if _, err := readObjects(f.path); err != nil {
+			errs = append(errs, err)
+		}
+	}
+	return errs
+}
+
 // readObjects returns the objects of a file, those of Lists one by one; none if any cannot be decoded.
 // Its errors quote nothing of the file.
 func readObjects(path string) (all []*unstructured.Unstructured, _ error) {
-	raw, err := rootfile.Read(path)
+	if err := rootfile.Check(path); err != nil {
+		return nil, err
+	}
+	raw, err := userfile.Read(path)
 	if err != nil {
 		return nil, err
+	}
+	if err := userfile.CheckSeparators(raw); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	documents := yaml.NewYAMLOrJSONDecoder(bytes.NewReader(raw), len(raw)+1)
 	for n := 1; ; n++ {
@@ -67,6 +88,11 @@ func readObjects(path string) (all []*unstructured.Unstructured, _ error) {
 		}
 		if err == nil && (len(text) == 0 || string(text) == "null") {
 			continue
+		}
+		if err != nil {
+			if line := userfile.FindSyntaxError(raw); line > 0 {
+				return nil, fmt.Errorf("%s: near line %d it is no YAML or JSON in UTF-8 (`skein apply --dry-run=client -f FILE` tells more)", path, line)
+			}
 		}
 		var list unstructured.UnstructuredList
 		if err == nil {

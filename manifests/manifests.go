@@ -11,13 +11,13 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/discovery/cached/memory"
 	"k8s.io/client-go/dynamic"
@@ -110,7 +110,8 @@ func (a *Applier) Run(ctx context.Context) error {
 func (a *Applier) reportChange(ctx context.Context, said string, err error) string {
 	now := ""
 	if err != nil {
-		now = err.Error()
+		now = strings.ReplaceAll(err.Error(), "\n", "; ") // a Node's condition shows one line
+		err = errors.New(now)
 	}
 	if now == said || ctx.Err() != nil {
 		return said
@@ -171,7 +172,7 @@ func (a *Applier) applyObject(ctx context.Context, f file, o *unstructured.Unstr
 	if err != nil || !wins {
 		return err
 	}
-	now, err := client.Patch(ctx, o.GetName(), types.ApplyPatchType, body, metav1.PatchOptions{FieldManager: fieldManager, Force: new(true), FieldValidation: metav1.FieldValidationStrict})
+	now, err := applyBody(ctx, client, o, live, body)
 	if err != nil {
 		return hideValues(err)
 	}

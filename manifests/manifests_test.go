@@ -140,9 +140,35 @@ func TestManifests(t *testing.T) {
 		}
 	})
 
+	t.Run("are read as Windows saves them", func(t *testing.T) {
+		p := startPeer(t, s, "p1")
+		wide := []byte("\xff\xfe")
+		for _, c := range []byte(strings.ReplaceAll(configMap("wide1", "a")+"---\n"+configMap("wide2", "b"), "\n", "\r\n")) {
+			wide = append(wide, c, 0)
+		}
+		p.write(t, "WIDE.YAML", string(wide))
+		waitForValue(t, s, "wide1", "a")
+		waitForValue(t, s, "wide2", "b")
+	})
+
+	t.Run("change a strategy whose defaults nobody owns, and change it back", func(t *testing.T) {
+		p := startPeer(t, s, "p1")
+		for _, step := range [][2]string{{"", "RollingUpdate"}, {"strategy: {type: Recreate},", "Recreate"}, {"", "RollingUpdate"}} {
+			p.write(t, "web.yaml", "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {"+step[0]+
+				" selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}}}}")
+			servertest.Eventually(t, "the strategy "+step[1], func() bool {
+				d, err := s.Admin.AppsV1().Deployments("default").Get(t.Context(), "web", metav1.GetOptions{})
+				return err == nil && string(d.Spec.Strategy.Type) == step[1]
+			})
+		}
+		p.waitForReport(t)
+	})
+
 	t.Run("that fail are reported without their values, and stop no other", func(t *testing.T) {
 		p := startPeer(t, s, "p1")
 		p.write(t, "broken.yaml", "password: hunter2\n")
+		p.write(t, "glued.yaml", strings.Repeat("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: glued}\n", 2))
+		p.write(t, "indented.yaml", "a: b\n  password: hunter2\n")
 		p.write(t, "number.yaml", "{apiVersion: v1, kind: Secret, metadata: {name: s}, stringData: {pin: 424242}}")
 		p.write(t, "open.yaml", configMap("open", "a"))
 		if err := os.Chmod(filepath.Join(p.dir, "open.yaml"), 0o666); err != nil {
@@ -150,7 +176,11 @@ func TestManifests(t *testing.T) {
 		}
 		p.write(t, "twice.yaml", configMap("good", "a")+"---\n"+configMap("good", "b"))
 		p.write(t, "typo.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: typo}, date: {}}")
-		said := p.waitForReport(t, "broken.yaml: document 1", "number.yaml: Secret s", "others than root may write", "has it, too", "typo.yaml")
+		said := p.waitForReport(t, "broken.yaml: document 1", "number.yaml: Secret s", "others than root may write", "has it, too", "typo.yaml",
+			"glued.yaml: line 4 repeats", "indented.yaml: near line 2")
+		if strings.Contains(said, "\n") || len(manifests.CheckFiles(p.dir)) != 4 {
+			t.Errorf("want one line, and four files that need no API to be refused: %s; %v", said, manifests.CheckFiles(p.dir))
+		}
 		if strings.Contains(said, "hunter2") || strings.Contains(said, "424242") {
 			t.Errorf("the report has a secret: %s", said)
 		}
