@@ -60,11 +60,7 @@ func parseDropIn(text []byte, s containerdSettings) (dropIn, error) {
 	d := dropIn{handlerSet: handlerSet{Handlers: map[string]handler{}}}
 	var tree map[string]any
 	if err := toml.Unmarshal(text, &tree); err != nil {
-		if at, ok := errors.AsType[*toml.DecodeError](err); ok {
-			line, _ := at.Position()
-			return d, fmt.Errorf("line %d: %w", line, err)
-		}
-		return d, err
+		return d, addLine(err)
 	}
 	delete(tree, "version")
 	for _, plugin := range []string{criPluginV2, criPlugin} {

@@ -18,6 +18,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/userfile"
 )
 
 const (
@@ -133,7 +134,7 @@ func (e *Engine) readDropIns(ctx context.Context) (set handlerSet, ignored, prob
 		return set, nil, []string{err.Error()}
 	}
 	for _, f := range files {
-		if filepath.Ext(f.Name()) != ".toml" {
+		if !userfile.HasExtension(f.Name(), ".toml") {
 			continue
 		}
 		d, err := e.readDropIn(ctx, filepath.Join(e.cfg.DropInDir, f.Name()))
@@ -161,7 +162,7 @@ func (e *Engine) readDropIns(ctx context.Context) (set handlerSet, ignored, prob
 
 // readDropIn reads one file, and refuses the handlers whose programs do not answer.
 func (e *Engine) readDropIn(ctx context.Context, path string) (dropIn, error) {
-	text, err := os.ReadFile(path)
+	text, err := userfile.Read(path)
 	if err != nil {
 		return dropIn{}, err
 	}

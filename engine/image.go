@@ -21,6 +21,8 @@ const (
 	pinnedLabel = "io.cri-containerd.pinned"
 	// pollPeriod is the period of checks while waiting for containerd.
 	pollPeriod = 20 * time.Millisecond
+	// listedWithin bounds the wait for CRI to know an image that is unpacked.
+	listedWithin = 2 * time.Minute
 )
 
 // Image is an image in the engine.
@@ -45,8 +47,7 @@ func (e *Engine) Import(ctx context.Context, r io.Reader) ([]string, error) {
 		}
 		return nil, fmt.Errorf("reach containerd at %s: %w", e.Endpoint(), err)
 	}
-	// An imported image may be in no registry, so the kubelet must not remove it.
-	imported, err := client.Import(ctx, r, containerd.WithImageLabels(map[string]string{pinnedLabel: "pinned"}))
+	imported, err := importArchive(ctx, client, r)
 	if err != nil {
 		return nil, fmt.Errorf("import images: %w", err)
 	}
@@ -77,6 +78,8 @@ func (e *Engine) unpackImage(ctx context.Context, client *containerd.Client, img
 // waitImage waits until CRI knows the image. containerd tells its CRI plugin by
 // an event, which comes a moment after the import.
 func (e *Engine) waitImage(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, listedWithin)
+	defer cancel()
 	for {
 		id, err := e.imageID(ctx, name)
 		if err != nil || id != "" {
