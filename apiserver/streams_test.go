@@ -194,7 +194,21 @@ func TestEmptyTablesHaveRowsAndScalesHaveReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := table("/apis/apps/v1/namespaces/default/deployments/d/scale")
-	if len(got.ColumnDefinitions) != 4 || len(*got.Rows) != 1 || (*got.Rows)[0].Cells[1] != float64(3) {
+	if len(got.ColumnDefinitions) != 4 || got.ColumnDefinitions[0].Format != "" || len(*got.Rows) != 1 || (*got.Rows)[0].Cells[0] != "d" || (*got.Rows)[0].Cells[1] != float64(3) {
 		t.Errorf("table of a scale: %+v", got)
+	}
+}
+
+func TestTheBookmarkAfterInitialEventsHasNoDefaults(t *testing.T) {
+	w, err := servertest.Start(t).Admin.AppsV1().Deployments("default").Watch(t.Context(), metav1.ListOptions{
+		SendInitialEvents: new(true), AllowWatchBookmarks: true, ResourceVersionMatch: metav1.ResourceVersionMatchNotOlderThan,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Stop()
+	got := next(t, w).Object
+	if d, ok := got.(*appsv1.Deployment); !ok || d.Annotations[metav1.InitialEventsAnnotationKey] != "true" || d.Spec.Replicas != nil || d.Spec.Strategy.Type != "" {
+		t.Errorf("got %v", got)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
+	"strconv"
 	"time"
 
 	"skein.dev/skein/api/member"
@@ -129,7 +130,7 @@ func (s *Server) serveOwn(w http.ResponseWriter, r *http.Request, user string) {
 	case http.MethodGet:
 		reply, err = s.describeOwn(r.Context())
 	case http.MethodPut:
-		if query.Get("previous") != "" {
+		if isPrevious, _ := strconv.ParseBool(query.Get("previous")); isPrevious { // else the body must have the sum
 			reply, err = s.cfg.Installation.recallProgram(r.Context(), query.Get("sha256"))
 			break
 		}

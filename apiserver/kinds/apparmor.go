@@ -5,6 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"skein.dev/skein/apiserver/validation"
@@ -18,33 +19,37 @@ func copyAppArmorAnnotations(p *corev1.Pod) (warnings []string) {
 	if p.Spec.OS != nil && p.Spec.OS.Name == corev1.Windows {
 		return nil
 	}
-	var ofPod *corev1.AppArmorProfile
-	if s := p.Spec.SecurityContext; s != nil {
-		ofPod = s.AppArmorProfile
-	}
 	for _, list := range [][]corev1.Container{p.Spec.InitContainers, p.Spec.Containers} {
 		for i := range list {
 			c := &list[i]
-			key := corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix + c.Name
-			value, ok := p.Annotations[key]
-			if !ok || c.SecurityContext != nil && c.SecurityContext.AppArmorProfile != nil {
+			key, ok := findAppArmorAnnotation(&p.ObjectMeta, &p.Spec, c)
+			if !ok {
 				continue
 			}
-			profile := parseAppArmor(value)
-			if profile != nil && equality.Semantic.DeepEqual(profile, ofPod) {
-				continue
-			}
-			if profile != nil {
+			if profile := parseAppArmor(p.Annotations[key]); profile != nil {
 				if c.SecurityContext == nil {
 					c.SecurityContext = &corev1.SecurityContext{}
 				}
 				c.SecurityContext.AppArmorProfile = profile
 			}
-			warnings = append(warnings, field.NewPath("metadata", "annotations").Key(key).String()+
-				`: deprecated since v1.30; use the "appArmorProfile" field instead`)
+			warnings = append(warnings, field.NewPath("metadata", "annotations").Key(key).String()+": "+appArmorWarning)
 		}
 	}
 	return warnings
+}
+
+const appArmorWarning = `deprecated since v1.30; use the "appArmorProfile" field instead`
+
+// findAppArmorAnnotation returns the key of a container's annotation, and whether that says
+// something that the fields do not.
+func findAppArmorAnnotation(m *metav1.ObjectMeta, s *corev1.PodSpec, c *corev1.Container) (key string, ok bool) {
+	key = corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix + c.Name
+	value, ok := m.Annotations[key]
+	if !ok || c.SecurityContext != nil && c.SecurityContext.AppArmorProfile != nil {
+		return key, false
+	}
+	profile := parseAppArmor(value)
+	return key, profile == nil || s.SecurityContext == nil || !equality.Semantic.DeepEqual(profile, s.SecurityContext.AppArmorProfile)
 }
 
 // parseAppArmor parses the value of an annotation, nil if it is invalid.

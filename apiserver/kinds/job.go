@@ -30,6 +30,7 @@ func Job() registry.Kind {
 	}, templateColumns(fieldDoc(batchv1.JobSpec{}, "selector"))...)
 	k.Row = typedRow(jobRow)
 	k.Default = typedDefault(defaulting.Job)
+	k.FieldRefusal = "field label %q not supported for Job"
 	k.Select = typedSelect(func(j *batchv1.Job) fields.Set {
 		return fields.Set{"status.successful": strconv.Itoa(int(j.Status.Succeeded))}
 	})

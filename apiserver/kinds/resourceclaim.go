@@ -126,6 +126,7 @@ func ResourceSlice() registry.Kind {
 	k.Row = typedRow(func(s *resourcev1.ResourceSlice) []any {
 		return []any{ptr.Deref(s.Spec.NodeName, ""), s.Spec.Driver, s.Spec.Pool.Name, formatAge(s.CreationTimestamp)}
 	})
+	k.FieldRefusal = "field label not supported for resource.k8s.io/v1, Kind=ResourceSlice: %s"
 	k.Select = typedSelect(func(s *resourcev1.ResourceSlice) fields.Set {
 		return fields.Set{
 			resourcev1.ResourceSliceSelectorNodeName: ptr.Deref(s.Spec.NodeName, ""),

@@ -43,6 +43,9 @@ func warnPodSpec(m *metav1.ObjectMeta, s *corev1.PodSpec, path *field.Path) []st
 	w.warnSeccomp(m, s)
 	names := map[string]*field.Path{}
 	w.eachContainer(s, func(c *corev1.Container, at *field.Path) {
+		if key, ok := findAppArmorAnnotation(m, s, c); ok && path != nil { // a pod is warned when they are copied
+			w.addAt(path.Child("metadata", "annotations").Key(key), appArmorWarning)
+		}
 		w.warnFractions(at.Child("resources", "limits"), c.Resources.Limits)
 		w.warnFractions(at.Child("resources", "requests"), c.Resources.Requests)
 		w.warnEnv(at.Child("env"), c.Env)

@@ -56,6 +56,9 @@ type Kind struct {
 	// Selectable lists further fields that selectors may name. No object has
 	// them, so they match nothing.
 	Selectable []string
+	// FieldRefusal is the format, with the label as its argument, of the error for any other
+	// field, where upstream has words of its own for the kind.
+	FieldRefusal string
 
 	// Default sets the fields that the user left out. It runs on decoding.
 	Default func(obj runtime.Object)

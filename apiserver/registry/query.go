@@ -1,8 +1,10 @@
 package registry
 
 import (
+	"fmt"
+	"maps"
 	"net/url"
-	"strconv"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -14,85 +16,78 @@ import (
 // pods/log, pods/exec and the like. Upstream generates them for its internal
 // types only.
 func addQueryConversions(s *runtime.Scheme) error {
-	for _, q := range []struct {
-		out  runtime.Object
-		read func(q queryValues, out any)
-	}{
-		{&corev1.PodLogOptions{}, convertLogQuery},
-		{&corev1.PodExecOptions{}, convertExecQuery},
-		{&corev1.PodAttachOptions{}, convertAttachQuery},
-		{&corev1.PodPortForwardOptions{}, convertPortForwardQuery},
-		{&corev1.PodProxyOptions{}, func(q queryValues, out any) { out.(*corev1.PodProxyOptions).Path = q.getString("path") }},
-		{&corev1.NodeProxyOptions{}, func(q queryValues, out any) { out.(*corev1.NodeProxyOptions).Path = q.getString("path") }},
-		{&corev1.ServiceProxyOptions{}, func(q queryValues, out any) { out.(*corev1.ServiceProxyOptions).Path = q.getString("path") }},
+	for _, options := range []runtime.Object{
+		&corev1.PodLogOptions{}, &corev1.PodExecOptions{}, &corev1.PodAttachOptions{}, &corev1.PodPortForwardOptions{},
+		&corev1.PodProxyOptions{}, &corev1.NodeProxyOptions{}, &corev1.ServiceProxyOptions{},
 	} {
-		err := s.AddConversionFunc((*url.Values)(nil), q.out, func(in, out any, _ conversion.Scope) error {
-			values := queryValues{Values: *in.(*url.Values)}
-			q.read(values, out)
-			return nil
-		})
-		if err != nil {
+		if err := s.AddConversionFunc((*url.Values)(nil), options, convertQuery); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-type queryValues struct{ url.Values }
-
-func (q queryValues) getString(key string) string { return q.Get(key) }
-
-// getBool follows the API's rule: a flag is true if present, unless its value
-// is "false" or "0".
-func (q queryValues) getBool(key string) bool {
-	v, ok := q.Values[key]
-	return ok && (len(v) == 0 || (v[0] != "false" && v[0] != "0"))
-}
-
-func (q queryValues) getInt(key string) *int64 {
-	n, err := strconv.ParseInt(q.Get(key), 10, 64)
-	if err != nil {
-		return nil
-	}
-	return &n
-}
-
-func convertLogQuery(q queryValues, out any) {
-	o := out.(*corev1.PodLogOptions)
-	*o = corev1.PodLogOptions{
-		Container: q.getString("container"), Follow: q.getBool("follow"), Previous: q.getBool("previous"),
-		SinceSeconds: q.getInt("sinceSeconds"), Timestamps: q.getBool("timestamps"),
-		TailLines: q.getInt("tailLines"), LimitBytes: q.getInt("limitBytes"),
-		InsecureSkipTLSVerifyBackend: q.getBool("insecureSkipTLSVerifyBackend"),
-	}
-	if s := q.getString("stream"); s != "" {
-		o.Stream = &s
-	}
-	var t metav1.Time
-	if s := q.getString("sinceTime"); s != "" && t.UnmarshalQueryParameter(s) == nil {
-		o.SinceTime = &t
-	}
-}
-
-func convertExecQuery(q queryValues, out any) {
-	*out.(*corev1.PodExecOptions) = corev1.PodExecOptions{
-		Stdin: q.getBool("stdin"), Stdout: q.getBool("stdout"), Stderr: q.getBool("stderr"), TTY: q.getBool("tty"),
-		Container: q.getString("container"), Command: q.Values["command"],
-	}
-}
-
-func convertAttachQuery(q queryValues, out any) {
-	*out.(*corev1.PodAttachOptions) = corev1.PodAttachOptions{
-		Stdin: q.getBool("stdin"), Stdout: q.getBool("stdout"), Stderr: q.getBool("stderr"), TTY: q.getBool("tty"),
-		Container: q.getString("container"),
-	}
-}
-
-func convertPortForwardQuery(q queryValues, out any) {
-	o := out.(*corev1.PodPortForwardOptions)
-	for _, p := range q.Values["ports"] {
-		if n, err := strconv.ParseInt(p, 10, 32); err == nil {
-			o.Ports = append(o.Ports, int32(n))
+func convertQuery(in, out any, scope conversion.Scope) error {
+	query, fields := *in.(*url.Values), mapQueryFields(out)
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		if values := query[name]; len(values) > 0 {
+			if err := convertParameter(values, fields[name], scope); err != nil {
+				return fmt.Errorf("parameter %s: %w", name, err)
+			}
 		}
 	}
+	return nil
+}
+
+// mapQueryFields returns pointers to the fields of options, by the names of their parameters.
+func mapQueryFields(options any) map[string]any {
+	switch o := options.(type) {
+	case *corev1.PodLogOptions:
+		return map[string]any{
+			"container": &o.Container, "follow": &o.Follow, "previous": &o.Previous, "sinceSeconds": &o.SinceSeconds, "sinceTime": &o.SinceTime,
+			"timestamps": &o.Timestamps, "tailLines": &o.TailLines, "limitBytes": &o.LimitBytes, "stream": &o.Stream,
+			"insecureSkipTLSVerifyBackend": &o.InsecureSkipTLSVerifyBackend,
+		}
+	case *corev1.PodExecOptions:
+		return map[string]any{"stdin": &o.Stdin, "stdout": &o.Stdout, "stderr": &o.Stderr, "tty": &o.TTY, "container": &o.Container, "command": &o.Command}
+	case *corev1.PodAttachOptions:
+		return map[string]any{"stdin": &o.Stdin, "stdout": &o.Stdout, "stderr": &o.Stderr, "tty": &o.TTY, "container": &o.Container}
+	case *corev1.PodPortForwardOptions:
+		return map[string]any{"ports": &o.Ports}
+	case *corev1.PodProxyOptions:
+		return map[string]any{"path": &o.Path}
+	case *corev1.NodeProxyOptions:
+		return map[string]any{"path": &o.Path}
+	case *corev1.ServiceProxyOptions:
+		return map[string]any{"path": &o.Path}
+	}
+	return nil
+}
+
+// convertParameter sets a field by the function that upstream's generated code calls for its
+// type: clients rely on their details, as Python's does on "False". values is not empty.
+func convertParameter(values []string, field any, scope conversion.Scope) error {
+	switch out := field.(type) {
+	case *bool:
+		return runtime.Convert_Slice_string_To_bool(&values, out, scope)
+	case **int64:
+		return runtime.Convert_Slice_string_To_Pointer_int64(&values, out, scope)
+	case *[]int32:
+		return metav1.Convert_Slice_string_To_Slice_int32(&values, out, scope)
+	case **metav1.Time:
+		if values[0] != "" {
+			return metav1.Convert_Slice_string_To_Pointer_v1_Time(&values, out, scope)
+		}
+	case **string:
+		if values[0] != "" {
+			*out = &values[0]
+		}
+	case *string:
+		*out = values[0]
+	case *[]string:
+		*out = values
+	default:
+		return fmt.Errorf("no conversion to %T", field)
+	}
+	return nil
 }

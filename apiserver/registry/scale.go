@@ -27,7 +27,9 @@ type scaleREST struct {
 
 // scaleTable prints a Scale with its desired and current replicas.
 var scaleTable = table{&Kind{ //nolint:gochecknoglobals // a constant
+	NameInRow: true, // upstream's column lacks the format "name"
 	Columns: []metav1.TableColumnDefinition{
+		{Name: "Name", Type: "string", Description: metav1.ObjectMeta{}.SwaggerDoc()["name"]},
 		{Name: "Desired", Type: "integer", Description: autoscalingv1.ScaleSpec{}.SwaggerDoc()["replicas"]},
 		{Name: "Available", Type: "integer", Description: autoscalingv1.ScaleStatus{}.SwaggerDoc()["replicas"]},
 		{Name: "Age", Type: "string", Description: metav1.ObjectMeta{}.SwaggerDoc()["creationTimestamp"]},
@@ -37,7 +39,7 @@ var scaleTable = table{&Kind{ //nolint:gochecknoglobals // a constant
 		if !ok {
 			return nil
 		}
-		return []any{int64(sc.Spec.Replicas), int64(sc.Status.Replicas), duration.HumanDuration(time.Since(sc.CreationTimestamp.Time))}
+		return []any{sc.Name, int64(sc.Spec.Replicas), int64(sc.Status.Replicas), duration.HumanDuration(time.Since(sc.CreationTimestamp.Time))}
 	},
 }}
 

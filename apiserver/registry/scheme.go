@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -228,7 +229,7 @@ func (s *Scheme) addFieldLabels(k *Kind, gv schema.GroupVersion, rename func(str
 			hub = rename(label)
 		}
 		if !known[hub] {
-			return "", "", fmt.Errorf("field label not supported: %s", label)
+			return "", "", fmt.Errorf(cmp.Or(k.FieldRefusal, "field label not supported: %s"), label)
 		}
 		return hub, value, nil
 	})

@@ -248,15 +248,6 @@ func (w *watcher) nextBookmarkAfter(ctx context.Context) (time.Duration, bool) {
 
 func (w *watcher) sendBookmark(ctx context.Context, initialEnd bool) error {
 	obj := w.s.newFunc()
-	if initialEnd && !w.coder.dynamic { // encoded and decoded, so that it has its defaults
-		data, err := runtime.Encode(w.coder.codec, obj)
-		if err != nil {
-			return fmt.Errorf("encode bookmark: %w", err)
-		}
-		if err := w.coder.decodeInto(data, obj, w.delivered); err != nil {
-			return err
-		}
-	}
 	if err := w.s.versioner.UpdateObject(obj, uint64(w.delivered)); err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	internalapi "k8s.io/cri-api/pkg/apis"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	crilogs "k8s.io/cri-client/pkg/logs"
@@ -34,16 +35,10 @@ type logQuery struct {
 func parseLogQuery(q url.Values, now time.Time) (logQuery, error) {
 	var out logQuery
 	var errs []error
-	flag := func(name string) bool {
-		v := q.Get(name)
-		if v == "" {
-			return false
-		}
-		b, err := strconv.ParseBool(v)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", name, err))
-		}
-		return b
+	flag := func(name string) (isOn bool) {
+		values := q[name]
+		_ = runtime.Convert_Slice_string_To_bool(&values, &isOn, nil) // never fails
+		return isOn
 	}
 	num := func(name string, least int64) *int64 {
 		v := q.Get(name)
