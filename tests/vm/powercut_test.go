@@ -5,8 +5,10 @@ package vm_test
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -82,7 +84,7 @@ func listPowerCuts() []powerCut {
 }
 
 // QEMU and its disk's cache are killed in the middle of each kind of work that changes the disk, while a
-// client writes. After the boot all that was acknowledged is there, and all pods run.
+// client writes. After the boot all that was acknowledged is there, and all pods run. CUT=NAME runs one of them.
 func TestVMPowerCuts(t *testing.T) {
 	m := bootServer(t, vm.Spec{VolatileCache: true, Files: vm.Files{
 		"/one.tar": saveImage(t, "one:1", newSelfCheckingImage(t)), "/two.tar": saveImage(t, "two:1", newSelfCheckingImage(t)),
@@ -98,7 +100,11 @@ func TestVMPowerCuts(t *testing.T) {
 	m.Run("grep -m 1 old /block")
 
 	m.Run("skein up --detach; skein image import /images/busybox.tar; skein apply -f /hello/client.yaml; " + allowPlainHTTP(registryHost) + "; sync /var/lib/skein/registry/*/*")
-	for _, c := range listPowerCuts() {
+	cuts := slices.DeleteFunc(listPowerCuts(), func(c powerCut) bool { return c.name != cmp.Or(os.Getenv("CUT"), c.name) })
+	if len(cuts) == 0 {
+		t.Fatalf("CUT=%s names no power cut", os.Getenv("CUT"))
+	}
+	for _, c := range cuts {
 		t.Logf("the power is cut during: %s", c.name)
 		checks := m.workUntilCut(fmt.Sprintf("(pause=1 round=%s; %s) & sleep 3; %s; wait", c.name, writeSteadily, c.work))
 		m.PowerOn()
