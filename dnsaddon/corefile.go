@@ -36,7 +36,11 @@ func ignoredPlugins() []string {
 // supported as sentences for people.
 func readCorefile(text string) (c corefile, unknown []string) {
 	c.hosts = map[string][]netip.Addr{}
-	for _, block := range parseBlocks(text) {
+	blocks, unclosed := parseBlocks(text)
+	for _, head := range unclosed {
+		unknown = append(unknown, fmt.Sprintf(`line %d: the block is left out: it has no line with "}"`, head.line))
+	}
+	for _, block := range blocks {
 		domains := serverDomains(block.words)
 		if len(domains) == 0 {
 			unknown = append(unknown, fmt.Sprintf("line %d: %q is no domain", block.line, strings.Join(block.words, " ")))
@@ -239,8 +243,8 @@ type directive struct {
 }
 
 // parseBlocks reads the lines of a Corefile; a "#" begins a comment, and "{"
-// at the end of a line a block.
-func parseBlocks(text string) []directive {
+// at the end of a line a block. It also returns the heads of the blocks that the text ends in.
+func parseBlocks(text string) (blocks, unclosed []directive) {
 	open := [][]directive{nil}
 	var heads []directive
 	for i, l := range strings.Split(text, "\n") {
@@ -266,7 +270,7 @@ func parseBlocks(text string) []directive {
 			open[len(open)-1] = append(open[len(open)-1], directive{line: i + 1, words: words})
 		}
 	}
-	return open[0]
+	return open[0], heads
 }
 
 // serverDomains returns the domains that a server block is for, as in ".:53" or

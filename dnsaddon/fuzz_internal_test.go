@@ -2,6 +2,8 @@ package dnsaddon
 
 import (
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/miekg/dns"
@@ -60,6 +62,24 @@ func FuzzQuestions(f *testing.F) {
 		}
 		if m.Id != req.Id || !m.Response {
 			t.Fatalf("%v is no answer to %v", m, req)
+		}
+	})
+}
+
+// FuzzCorefile reads any Corefile: it has the same meaning with Windows' line ends, and one
+// that ends inside a block is never passed over in silence.
+func FuzzCorefile(f *testing.F) {
+	f.Add(".:53 {\n forward . 198.51.100.1 dns://[2001:db8::1]:54 {\n  except a\n }\n hosts {\n  198.51.100.2 a.b\n  fallthrough\n }\n}\n", "a.b.")
+	f.Add("corp.example, b:53 {\n rewrite name regex (.*)\\.a {1}.b\n rewrite name suffix .c .d # e\n k8s_external\n}\n", "x.a.")
+	f.Fuzz(func(t *testing.T, text, name string) {
+		c, unknown := readCorefile(text)
+		to, _ := c.rewriteName(name)
+		windows, same := readCorefile(strings.ReplaceAll(text, "\n", "\r\n"))
+		if its, _ := windows.rewriteName(name); its != to || !slices.Equal(same, unknown) || !slices.Equal(windows.upstream, c.upstream) {
+			t.Fatalf("with CRLF: %q, %q; without: %q, %q", its, same, to, unknown)
+		}
+		if _, unknown := readCorefile(text + "\n. {\n forward . 198.51.100.1\n"); len(unknown) == 0 {
+			t.Fatal("a block that is not closed is not named")
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/netip"
@@ -25,6 +26,9 @@ const Path = "/mesh/v1/backup"
 
 // Format is the format that this program writes, and the newest that it reads.
 const Format = 1
+
+// maxHeadBytes is far more than the keys and the names of 10,000 peers take.
+const maxHeadBytes = 4 << 20
 
 // Head is the first line of a backup, in JSON. A snapshot of the store follows it.
 // It holds every secret of the cluster.
@@ -61,13 +65,15 @@ func Fetch(ctx context.Context, cfg *rest.Config, w io.Writer) error {
 // Read reads the head of a backup, and returns it with a reader of the state that
 // follows.
 func Read(in io.Reader) (*Head, io.Reader, error) {
-	r := bufio.NewReader(in)
-	line, err := r.ReadBytes('\n')
+	r := bufio.NewReaderSize(in, maxHeadBytes)
+	line, err := r.ReadSlice('\n')
 	var b Head
 	if err == nil {
 		err = json.Unmarshal(line, &b)
 	}
 	switch {
+	case errors.Is(err, bufio.ErrBufferFull):
+		return nil, nil, fmt.Errorf("read the backup: its first line is longer than %d MiB, so it is no backup of Skein", maxHeadBytes>>20)
 	case err != nil:
 		return nil, nil, fmt.Errorf("read the backup: %w", err)
 	case b.Format > Format:
