@@ -369,7 +369,7 @@ const pauseAfterFailure = 20 * time.Millisecond
 func (s *Store) sendBatch(ctx context.Context, leader member.ServerID, batch []*proposal) {
 	call, cancel := s.leader.whileLeading(ctx, leader)
 	defer cancel()
-	call, cancel = context.WithTimeout(call, 4*s.cfg.Timing.Election)
+	call, cancel = context.WithTimeout(call, s.disk.syncTimes.stretchTimeout(4*s.cfg.Timing.Election))
 	defer cancel()
 	changed := s.leader.changed.nextSignal()
 	err := s.quorum.addFullDiskCause(s.forwardToLeader(call, leader, requestsOf(batch)), leader)

@@ -114,7 +114,7 @@ func (r *readRounds) run(ctx context.Context) {
 
 // Current implements [store.Store].
 func (s *Store) Current(ctx context.Context) (store.View, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.LeaderlessTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.disk.syncTimes.stretchTimeout(s.cfg.Timing.LeaderlessTimeout))
 	defer cancel()
 	start := time.Now()
 	for {

@@ -60,11 +60,12 @@ func (s *Store) sendReports(ctx context.Context) {
 func (s *Store) sendReport(ctx context.Context, leader member.ServerID) {
 	st := s.machine.State()
 	progress := s.roleProgress.takeProgress()
+	latestSync, _ := s.disk.syncTimes.latest()
 	rep := decide.Report{
 		Last: s.raft.LastIndex(), Applied: st.Index, Revision: st.Revision(), Hash: st.Hash,
 		Incarnation: st.Incarnation, Progress: progress, Frozen: st.Frozen != nil, Full: s.disk.lastError() != nil,
 		FeatureLevel: s.cfg.Limits.FeatureLevel,
-		SyncTime:     s.disk.syncTimes.median(), Clock: time.Now().Round(0), ClockWrong: s.clockWrong.Load(),
+		SyncTime:     s.disk.syncTimes.median(), LatestSync: latestSync, Clock: time.Now().Round(0), ClockWrong: s.clockWrong.Load(),
 	}
 	if s.cfg.OnTrial != nil && s.cfg.OnTrial() {
 		rep.FeatureLevel = min(rep.FeatureLevel, max(st.Level, 1)) // every program knows the first

@@ -31,3 +31,28 @@ func (s *syncTimes) median() time.Duration {
 	slices.Sort(sorted[:])
 	return sorted[len(sorted)/2]
 }
+
+// latest returns what the last three writes took at least and at most.
+func (s *syncTimes) latest() (least, most time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var last [3]time.Duration
+	for i := range last {
+		last[i] = s.recent[(s.count+len(s.recent)-1-i)%len(s.recent)]
+	}
+	return slices.Min(last[:]), slices.Max(last[:])
+}
+
+const (
+	// syncsPerCommit is how many writes to a log an entry may wait for: at the leader and at a
+	// follower the one under way, and its own.
+	syncsPerCommit = 4
+	// slowestSync bounds what is waited for: a disk that is slower than this hangs.
+	slowestSync = 5 * time.Second
+)
+
+// stretchTimeout adds to a timeout what a commit takes on disks like this one.
+func (s *syncTimes) stretchTimeout(timeout time.Duration) time.Duration {
+	_, most := s.latest()
+	return timeout + syncsPerCommit*min(most, slowestSync)
+}

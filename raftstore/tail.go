@@ -87,11 +87,13 @@ type dataSyncFile struct{ *os.File }
 
 // Sync implements fixedFile.
 func (f dataSyncFile) Sync() error {
-	for {
-		if err := syscall.Fdatasync(int(f.Fd())); !errors.Is(err, syscall.EINTR) {
-			return err
+	return runWithIOPriority(func() error {
+		for {
+			if err := syscall.Fdatasync(int(f.Fd())); !errors.Is(err, syscall.EINTR) {
+				return err
+			}
 		}
-	}
+	})
 }
 
 // ErrDamaged is an ErrLost that concerns only entries since the last snapshot; [Salvage] lets the

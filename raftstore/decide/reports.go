@@ -27,6 +27,7 @@ type Report struct {
 	// FeatureLevel is the newest that its program understands; missing: an older program.
 	FeatureLevel uint32        `json:"featureLevel,omitempty"`
 	SyncTime     time.Duration `json:"syncTime,omitempty"`   // that its disk takes for an entry, as a rule
+	LatestSync   time.Duration `json:"latestSync,omitempty"` // that it took at least for each of the last few
 	Clock        time.Time     `json:"clock,omitzero"`       // on its machine; missing: an older program
 	ClockWrong   bool          `json:"clockWrong,omitempty"` // as a leader has told it last
 }
@@ -47,6 +48,7 @@ type peerReport struct {
 	Report
 
 	since, receivedAt time.Time // the first without a gap, and this one
+	slowSince         time.Time // since when its disk is slower than the others; zero: it is not
 	leaderCommit      uint64    // the leader's commit index when it came
 }
 
@@ -76,7 +78,12 @@ func (r *Reports) Add(from member.ServerID, rep Report, commit uint64, now time.
 	defer r.mu.Unlock()
 	one := peerReport{Report: rep, since: now, receivedAt: now, leaderCommit: commit}
 	if old, ok := r.latest[from]; ok && now.Sub(old.receivedAt) < maxGap {
-		one.since = old.since
+		one.since, one.slowSince = old.since, old.slowSince
+	}
+	if !r.isSlowLocked(from, rep.SyncTime) {
+		one.slowSince = time.Time{}
+	} else if one.slowSince.IsZero() {
+		one.slowSince = now
 	}
 	r.latest[from] = one
 	for _, f := range rep.Progress {
@@ -162,29 +169,6 @@ func (r *Reports) CommonFeatureLevel(servers []member.ServerID) uint32 {
 		level = min(level, r.latest[id].FeatureLevel)
 	}
 	return level
-}
-
-// slowSync is how long a disk takes for an entry that is slow if those of others are not.
-const slowSync = 50 * time.Millisecond
-
-// Slow returns the peers whose disks take at least slowSync for an entry, and four times
-// as long as the disk of the typical other peer. Where all are slow, none is.
-func (r *Reports) Slow() map[member.ServerID]bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	out := map[member.ServerID]bool{}
-	for id, one := range r.latest {
-		var others []time.Duration
-		for other, its := range r.latest {
-			if other != id && its.SyncTime > 0 {
-				others = append(others, its.SyncTime)
-			}
-		}
-		if slices.Sort(others); len(others) > 0 {
-			out[id] = one.SyncTime >= slowSync && one.SyncTime >= 4*others[(len(others)-1)/2]
-		}
-	}
-	return out
 }
 
 // IsClockWrong reports whether more than half of so many full peers agree on a time, and this one
