@@ -58,6 +58,9 @@ type Config struct {
 	// CgroupRoot is the parent cgroup of all pods; "/". Peers that share a
 	// machine have one each.
 	CgroupRoot string
+	// VitalCgroups are those of the processes without which the machine is lost to its cluster.
+	// They are siblings of the pods' cgroup, and get CPU and disk before it.
+	VitalCgroups []string
 	// ClusterDNS are the name servers of pods. If it is empty, pods get the
 	// node's own resolv.conf.
 	ClusterDNS []netip.Addr

@@ -72,7 +72,7 @@ func (n *node) config() kubelet.Config {
 			Recorder: n.recorder, ReplicaVerified: n.replicaVerified,
 		},
 		NodeIPs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, CRIEndpoint: filepath.Join(n.dir, "r.sock"),
-		RootDir: filepath.Join(n.dir, "kubelet"), LogDir: filepath.Join(n.dir, "logs"), CgroupRoot: n.cgroup,
+		RootDir: filepath.Join(n.dir, "kubelet"), LogDir: filepath.Join(n.dir, "logs"), CgroupRoot: n.cgroup, VitalCgroups: []string{n.cgroup + "/watchdog"},
 		ClusterDNS: []netip.Addr{netip.MustParseAddr("10.96.0.10")}, Listen: "-", Version: "v1.37.2", HostPorts: &n.ports,
 		Settings: n.settings, KeepLogs: n.keepLogs,
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io/fs"
 	"path"
 	"syscall"
 	"time"
@@ -21,6 +22,22 @@ const (
 	minShares  = 2    // of pods without requests
 	peerShares = 1024 // of the peer's own processes: as much as one CPU
 )
+
+// vitalFactor is how many times the weight of all pods each of [Config.VitalCgroups] has. They
+// need little, but at once: a late heartbeat costs an election, a late lease a database.
+const vitalFactor = 8
+
+// favorVitalCgroups gives the peer's vital processes precedence over its pods. The guard makes their
+// cgroups as it starts them, so one may be missing at the first call.
+func (k *Kubelet) favorVitalCgroups() {
+	allocatable := k.node.nodeAllocatable()
+	limits := cgroup.Limits{CPUShares: spec.Shares(vitalFactor * max(1000, allocatable.Cpu().MilliValue())), IOWeight: vitalFactor * cgroup.DefaultIOWeight}
+	for _, path := range k.cfg.VitalCgroups {
+		if err := k.cgroups.SetLimits(path, limits); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			k.log.Warn("busy pods can slow down the peer's own processes", "err", err)
+		}
+	}
+}
 
 // ensureQOSCgroups makes the cgroups of the QoS classes and sets their limits.
 // coming is a pod that is about to start, or nil.
@@ -40,6 +57,7 @@ func (k *Kubelet) ensureQOSCgroups(coming *corev1.Pod) error {
 			return err
 		}
 	}
+	k.favorVitalCgroups()
 	return nil
 }
 

@@ -101,6 +101,29 @@ func TestAPeerWeighsAsItsCPUsBesideTheMachinesOtherServices(t *testing.T) {
 	t.Error("no weight is to be read")
 }
 
+func TestAVitalProcessOutweighsAllPods(t *testing.T) {
+	n := newNode(t)
+	n.readyNode()
+	dir, file := filepath.Join("/sys/fs/cgroup/cpu", n.cgroup), "cpu.shares"
+	if _, err := os.Stat(dir); err != nil { // cgroup v2
+		dir, file = filepath.Join("/sys/fs/cgroup", n.cgroup), "cpu.weight"
+	}
+	if err := os.Mkdir(filepath.Join(dir, "watchdog"), 0o755); err != nil { // it starts after the kubelet
+		t.Fatal(err)
+	}
+	defer os.Remove(filepath.Join(dir, "watchdog"))
+	n.create(pod("a", nil))
+	n.eventually("a", "running", running)
+	weigh := func(cgroup string) int {
+		b, _ := os.ReadFile(filepath.Join(dir, cgroup, file))
+		weight, _ := strconv.Atoi(strings.TrimSpace(string(b)))
+		return weight
+	}
+	if vital, pods := weigh("watchdog"), weigh("kubepods"); pods == 0 || vital <= pods {
+		t.Errorf("%s is %d, and that of the pods %d", file, vital, pods)
+	}
+}
+
 func TestLogsOfDeadContainersGo(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)

@@ -24,11 +24,15 @@ type Limits struct {
 	CPUShares   int64
 	CPUQuota    int64 // in microseconds a period
 	CPUPeriod   int64
+	IOWeight    int64 // 1 to 1000; it counts with BFQ or iocost
 	MemoryBytes int64
 	Pids        int64
 	Swap        Swap
 	HugePages   map[string]uint64 // bytes by the kernel's name of the size, such as 2MB; 0 allows none
 }
+
+// DefaultIOWeight is the weight at the disk of a cgroup that is given none.
+const DefaultIOWeight = 100
 
 // hierarchy is one mounted cgroup tree: cgroup v2, or one of v1's controllers.
 type hierarchy struct {
@@ -232,6 +236,11 @@ func (h hierarchy) limitFiles(l Limits, unified bool) map[string]string {
 		return nil // hybrid: the controllers are in v1
 	}
 	out := h.memoryFiles(l)
+	if l.IOWeight > 0 && h.unified {
+		out["io.weight"], out["io.bfq.weight"] = num(l.IOWeight), num(l.IOWeight)
+	} else if l.IOWeight > 0 && has("blkio") {
+		out["blkio.bfq.weight"] = num(l.IOWeight)
+	}
 	if h.unified {
 		if l.CPUShares > 0 {
 			out["cpu.weight"] = num(Weight(l.CPUShares))

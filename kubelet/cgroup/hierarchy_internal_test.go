@@ -68,6 +68,8 @@ func TestLimitsGoIntoTheFilesOfTheirController(t *testing.T) {
 		{"v2's swap and huge pages", hierarchy{unified: true}, rare, true, "hugetlb.1GB.max=0 hugetlb.2MB.max=4194304 memory.swap.max=0"},
 		{"v1's huge pages", hierarchy{controllers: []string{"hugetlb"}}, rare, false, "hugetlb.1GB.limit_in_bytes=0 hugetlb.2MB.limit_in_bytes=4194304"},
 		{"v1's swap", hierarchy{controllers: []string{"memory"}}, rare, false, "memory.swappiness=0"},
+		{"v2's disk", hierarchy{unified: true}, Limits{IOWeight: 800}, true, "io.bfq.weight=800 io.weight=800"},
+		{"v1's disk", hierarchy{controllers: []string{"blkio"}}, Limits{IOWeight: 800}, false, "blkio.bfq.weight=800"},
 		{"no limits", hierarchy{controllers: []string{"cpu", "memory", "pids"}}, Limits{}, false, ""},
 	} {
 		files := c.h.limitFiles(c.limits, c.unified)
