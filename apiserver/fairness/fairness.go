@@ -1,8 +1,9 @@
 // Package fairness shares the server out among its clients when it is busy:
-// upstream's API priority and fairness, which exists only while it is needed.
+// upstream's API priority and fairness, which exists only while it is needed, and
+// behind it a turnstile that leaves the CPU to the store.
 //
 // Its invariant: as long as few requests are under way and users have declared
-// no flows, a request costs two atomic counters here and nothing else.
+// no flows, a request costs three atomic counters here and nothing else.
 package fairness
 
 import (
@@ -69,6 +70,7 @@ type Config struct {
 type Filter struct {
 	cfg                 Config
 	maxReads, maxWrites int64
+	turnstile           *turnstile
 
 	readsInFlight, writesInFlight atomic.Int64
 	peakInFlight                  atomic.Int64 // since the last look, while there are queues
@@ -79,7 +81,7 @@ type Filter struct {
 
 // New returns a filter before c.Next.
 func New(c Config) *Filter {
-	return &Filter{cfg: c, maxReads: int64(c.MaxReads), maxWrites: int64(c.MaxWrites), queuesWanted: make(chan struct{}, 1)}
+	return &Filter{cfg: c, maxReads: int64(c.MaxReads), maxWrites: int64(c.MaxWrites), turnstile: newTurnstile(), queuesWanted: make(chan struct{}, 1)}
 }
 
 // ServeHTTP implements http.Handler.
@@ -127,11 +129,27 @@ func (f *Filter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if mine > limit && !f.cfg.IsInProcess(r) && !isPrivileged(r) {
 		metrics.RecordDroppedRequest(r, info, metrics.APIServerComponent, writes)
 		metrics.RecordRequestTermination(r, info, metrics.APIServerComponent, http.StatusTooManyRequests)
-		w.Header().Set("Retry-After", "1")
-		http.Error(w, "Too many requests, please try again later.", http.StatusTooManyRequests)
+		refuseRequest(w)
 		return
 	}
-	f.cfg.Next.ServeHTTP(w, r)
+	f.serveInTurn(w, r)
+}
+
+// serveInTurn passes a request on through the turnstile. Those of the peer's own components, and
+// those that run long, go round it.
+func (f *Filter) serveInTurn(w http.ResponseWriter, r *http.Request) {
+	info, _ := genericapirequest.RequestInfoFrom(r.Context()) // ServeHTTP has seen it
+	who, known := genericapirequest.UserFrom(r.Context())
+	if !known || f.cfg.IsInProcess(r) || f.cfg.IsLongRunning(r, info) {
+		f.cfg.Next.ServeHTTP(w, r)
+	} else if !f.turnstile.serveInTurn(r.Context(), who.GetName(), func() { f.cfg.Next.ServeHTTP(w, r) }) {
+		refuseRequest(w)
+	}
+}
+
+func refuseRequest(w http.ResponseWriter) {
+	w.Header().Set("Retry-After", "1")
+	http.Error(w, "Too many requests, please try again later.", http.StatusTooManyRequests)
 }
 
 // queueThreshold returns the number of requests under way from which on they are
@@ -189,7 +207,7 @@ func (f *Filter) queueWhileBusy(ctx context.Context) error {
 	count := func(resource string) (kstorage.Stats, error) { return f.countObjects(ctx, resource) }
 	estimate := flowcontrolrequest.NewWorkEstimator(count, control.GetInterestedWatchCount,
 		flowcontrolrequest.DefaultWorkEstimatorConfig(), control.GetMaxSeats)
-	queues := genericfilters.WithPriorityAndFairness(f.cfg.Next, f.cfg.IsLongRunning, control, estimate, f.cfg.RequestTimeout/4)
+	queues := genericfilters.WithPriorityAndFairness(http.HandlerFunc(f.serveInTurn), f.cfg.IsLongRunning, control, estimate, f.cfg.RequestTimeout/4)
 	f.peakInFlight.Store(0)
 	f.queues.Store(&queues)
 	defer f.queues.Store(nil)
