@@ -136,7 +136,7 @@ type startWatcher struct {
 	cfg      daemon.Config
 	admin    adminClient
 	begun    time.Time
-	noQuorum bool   // it was seen without a quorum
+	noQuorum bool   // by its last answer
 	step     string // what is waited for
 	last     error  // why it is not there yet
 	engine   error  // why the container engine of another program did not answer
@@ -197,8 +197,10 @@ func (w *startWatcher) readProgress(ctx context.Context) startProgress {
 		s.failing = s.failing || d.State == guard.Crashing
 		s.cpuTime = measureWork(d.PID)
 	}
-	if !s.failing && !w.noQuorum && time.Since(w.begun) > quorumAfter {
-		w.noQuorum = w.checkQuorum(ctx) != nil
+	if !s.failing && time.Since(w.begun) > quorumAfter {
+		if mesh := w.fetchMesh(ctx); mesh != nil {
+			w.noQuorum = !mesh.Quorum
+		}
 	}
 	s.noQuorum = w.noQuorum
 	return s
@@ -221,8 +223,8 @@ func (w *startWatcher) askGuard(ctx context.Context) (guard.Guard, bool) {
 // that failed.
 func (w *startWatcher) explainNotReady(ctx context.Context) error {
 	not := func(why error) error { return fmt.Errorf("peer %s: %w: %w", w.cfg.Name, errNotReady, why) }
-	if err := w.checkQuorum(ctx); err != nil {
-		return not(err)
+	if mesh := w.fetchMesh(ctx); mesh != nil && !mesh.Quorum {
+		return not(mesh.CheckQuorum())
 	}
 	if failing := daemon.ReadFailures(w.cfg); len(failing) > 0 {
 		var words []string
@@ -244,17 +246,17 @@ func (w *startWatcher) explainNotReady(ctx context.Context) error {
 	return hint.Add(not(fmt.Errorf("still waiting for %s: %w", w.step, w.last)), "more is in "+log)
 }
 
-// checkQuorum returns why the mesh has no quorum, nil if it has one or does not say.
-func (w *startWatcher) checkQuorum(ctx context.Context) error {
+// fetchMesh returns the status as the peer has it, nil if it does not say.
+func (w *startWatcher) fetchMesh(ctx context.Context) *status.Mesh {
 	cfg, err := clientcmd.BuildConfigFromFlags("", w.cfg.Kubeconfig)
 	if err != nil {
-		return nil //nolint:nilerr // the kubeconfig is not written yet
+		return nil // the kubeconfig is not written yet
 	}
 	mesh, err := fetchStatus(ctx, cfg, quorumWithin)
 	if err != nil {
-		return nil //nolint:nilerr // explainNotReady says why the API does not answer
+		return nil // explainNotReady says why the API does not answer
 	}
-	return mesh.CheckQuorum()
+	return mesh
 }
 
 // measureWork returns the time that the threads of a process have run or waited for a
