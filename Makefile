@@ -13,7 +13,7 @@ LDFLAGS  = -s -w -X main.version=$(VERSION) $(KUBE_VERSION)
 AS_BUILT = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build client witness images engines up down test test-vm sim chaos nightly nightly-tests bench lint generate clean
+.PHONY: help deps build client witness images engines up down test test-vm sim chaos chaos-load nightly nightly-tests bench lint generate clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -84,9 +84,12 @@ sim: ## SEEDS=500 histories of simulated meshes under faults
 chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED=n has the same ones again
 	$(AS_BUILT) $(GO) run ./tests/chaos -minutes $(or $(MINUTES),30) $(if $(SEED),-seed $(SEED))
 
+chaos-load: build images ## pods and clients that take all CPU, disk and memory of three peers, for MINUTES=30
+	$(AS_BUILT) $(GO) run ./tests/chaos -load -peers 3 -minutes $(or $(MINUTES),30)
+
 # On two cores they take many hours; docs/conformance.md has the result of each.
 PARTS ?= test-vm docs-test oracle clients ecosystem gateway clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
-	conformance-dra chaos browser browser-large test-packages test-upgrade test-vagrant test-provisioning nightly-tests
+	conformance-dra chaos chaos-load browser browser-large test-packages test-upgrade test-vagrant test-provisioning nightly-tests
 
 nightly: ## what is too long for CI: run it before a release; a part that fails stops no other [PARTS=...]
 	$(MAKE) -k $(PARTS)

@@ -1,5 +1,6 @@
 // Command chaos has a lab of peers suffer one fault after the other while clients use it, and
 // checks that all they saw fits what is promised (docs/guarantees.md): `make chaos`.
+// With -load it keeps all peers busy instead: `make chaos-load`.
 //
 // Its invariant: the seed alone decides which faults come, on whom and for how long.
 package main
@@ -41,6 +42,7 @@ type run struct {
 	watched  watched
 	writes   writes
 	database database
+	syncs    slowSyncs
 	// lateWrites counts what pods of the database wrote after they were replaced.
 	lateWrites int
 }
@@ -50,19 +52,18 @@ func runChaos(ctx context.Context) (failure error) {
 	most := flag.Int("faults", 0, "end after so many faults; 0: when the time is over")
 	peers := flag.Int("peers", 5, "how many peers the lab has")
 	seed := flag.Uint64("seed", uint64(time.Now().Unix()), "which faults come")
-	only := flag.String("only", "", "kinds of faults, separated by commas; empty: all")
+	only := flag.String("only", "", "kinds of faults or loads, separated by commas; empty: all")
 	unfenced := flag.Bool("unfenced", false, "instead of faults, show that two pods of the database are seen if there are two")
+	loaded := flag.Bool("load", false, "loads on all peers instead of faults on some: the cluster is to go on through them")
 	flag.Parse()
-	kinds := listFaultKinds()
-	if *only != "" {
-		kinds = nil
-		for name := range strings.SplitSeq(*only, ",") {
-			k, err := findFaultKind(name)
-			if err != nil {
-				return err
-			}
-			kinds = append(kinds, k)
-		}
+	length := time.Duration(*minutes * float64(time.Minute))
+	kinds, err := selectFaultKinds(*only)
+	var loads []load
+	if *loaded {
+		loads, err = selectLoads(*only)
+	}
+	if err != nil {
+		return err
 	}
 	program, err := filepath.Abs("bin/skein")
 	if err != nil {
@@ -90,8 +91,16 @@ func runChaos(ctx context.Context) (failure error) {
 		_ = os.RemoveAll(r.requests)
 		_ = os.RemoveAll(r.database.dir)
 	}()
-	fmt.Printf("seed %d: the same faults come again with `make chaos SEED=%d`\n", *seed, *seed)
-	if err := r.mesh.startPeers(ctx); err != nil {
+	if err := os.MkdirAll(r.requests, 0o777); err != nil {
+		return fmt.Errorf("make directory: %w", err)
+	}
+	if *loaded {
+		err = r.syncs.interceptChildren(func() error { return r.mesh.makeSmallPeers(ctx, r.requests) })
+	} else {
+		fmt.Printf("seed %d: the same faults come again with `make chaos SEED=%d`\n", *seed, *seed)
+		err = r.mesh.startPeers(ctx)
+	}
+	if err != nil {
 		return err
 	}
 	attaching, cancel := context.WithCancel(ctx)
@@ -107,7 +116,10 @@ func runChaos(ctx context.Context) (failure error) {
 	if r.unfenced {
 		return r.provokeTwoWriters(ctx)
 	}
-	return r.injectFaults(ctx, makePlan(*seed, *peers, kinds), time.Duration(*minutes*float64(time.Minute)), *most)
+	if *loaded {
+		return r.observeClients(ctx, func() error { return r.applyLoads(ctx, loads, length) })
+	}
+	return r.observeClients(ctx, func() error { return r.injectFaults(ctx, makePlan(*seed, *peers, kinds), length, *most) })
 }
 
 // keepLogs copies the peers' logs out of the lab in dir, which is about to go.
@@ -127,9 +139,6 @@ func keepLogs(dir string) {
 
 // startWorkloads starts the Service, those that ask it, and the database.
 func (r *run) startWorkloads(ctx context.Context) error {
-	if err := os.MkdirAll(r.requests, 0o777); err != nil {
-		return fmt.Errorf("make directory: %w", err)
-	}
 	manifests, err := r.database.prepareFiles(ctx, !r.unfenced)
 	if err != nil {
 		return err
@@ -160,9 +169,8 @@ func (r *run) provokeTwoWriters(ctx context.Context) error {
 	return nil
 }
 
-// injectFaults lets faults happen while clients and watches go on, and checks at the end all that
-// they saw.
-func (r *run) injectFaults(ctx context.Context, plan func(int) fault, length time.Duration, most int) error {
+// observeClients calls disturb while clients and watches go on, and checks at the end all that they saw.
+func (r *run) observeClients(ctx context.Context, disturb func() error) error {
 	r.begun = time.Now()
 	busy, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -173,7 +181,14 @@ func (r *run) injectFaults(ctx context.Context, plan func(int) fault, length tim
 		}
 		clients.Go(func() { r.watchRegisters(busy, i) })
 	}
-	var failed error
+	failed := disturb()
+	cancel()
+	clients.Wait()
+	return errors.Join(failed, ctx.Err(), r.checkResults())
+}
+
+// injectFaults lets one fault happen after the other.
+func (r *run) injectFaults(ctx context.Context, plan func(int) fault, length time.Duration, most int) (failed error) {
 	for n := 0; ctx.Err() == nil && failed == nil && time.Since(r.begun) < length && (most == 0 || n < most); n++ {
 		f := plan(n)
 		var kind faultKind
@@ -181,9 +196,7 @@ func (r *run) injectFaults(ctx context.Context, plan func(int) fault, length tim
 			failed = r.injectFault(ctx, kind, f)
 		}
 	}
-	cancel()
-	clients.Wait()
-	return errors.Join(failed, ctx.Err(), r.checkResults())
+	return failed
 }
 
 // checkTime bounds the search for an order that explains what clients saw of one register.

@@ -3,9 +3,11 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,12 +21,14 @@ import (
 
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/lab"
 )
 
 // mesh is the lab that faults happen to.
 type mesh struct {
 	program, dir, images string
 	names                []string // of all peers
+	settings             string   // for `lab up --set`; may be empty
 
 	mu      sync.Mutex // guards clients
 	clients []*kubernetes.Clientset
@@ -48,12 +52,28 @@ func (m *mesh) runSkein(ctx context.Context, input []byte, args ...string) (stri
 
 // startPeers makes the peers that are missing and starts those that are off.
 func (m *mesh) startPeers(ctx context.Context) error {
-	if _, err := m.runLab(ctx, "up", "--peers", fmt.Sprint(len(m.names)), "--images", m.images); err != nil {
+	args := []string{"up", "--peers", fmt.Sprint(len(m.names)), "--images", m.images}
+	if m.settings != "" {
+		args = append(args, "--set", m.settings)
+	}
+	if _, err := m.runLab(ctx, args...); err != nil {
 		return err
 	}
-	path, err := m.runLab(ctx, "kubeconfig")
+	clients, err := m.makeClients(ctx, "")
 	if err != nil {
 		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.clients = clients
+	return nil
+}
+
+// makeClients returns a client of each peer that acts as the user; "" is the administrator.
+func (m *mesh) makeClients(ctx context.Context, user string) ([]*kubernetes.Clientset, error) {
+	path, err := m.runLab(ctx, "kubeconfig")
+	if err != nil {
+		return nil, err
 	}
 	var clients []*kubernetes.Clientset
 	for _, name := range m.names {
@@ -61,19 +81,32 @@ func (m *mesh) startPeers(ctx context.Context) error {
 			&clientcmd.ClientConfigLoadingRules{ExplicitPath: path}, &clientcmd.ConfigOverrides{CurrentContext: name},
 		).ClientConfig()
 		if err != nil {
-			return fmt.Errorf("read kubeconfig: %w", err)
+			return nil, fmt.Errorf("read kubeconfig: %w", err)
 		}
-		cfg.QPS = -1
+		cfg.QPS, cfg.Impersonate.UserName = -1, user
+		cfg.Dial = (&net.Dialer{}).DialContext // or all users would share one connection
 		c, err := kubernetes.NewForConfig(cfg)
 		if err != nil {
-			return fmt.Errorf("make client: %w", err)
+			return nil, fmt.Errorf("make client: %w", err)
 		}
 		clients = append(clients, c)
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.clients = clients
-	return nil
+	return clients, nil
+}
+
+// listCgroups returns the cgroup of each peer.
+func (m *mesh) listCgroups(ctx context.Context) ([]string, error) {
+	out, err := m.runLab(ctx, "status", "-o", "json")
+	if err != nil {
+		return nil, err
+	}
+	var s lab.Status
+	err = json.Unmarshal([]byte(out), &s)
+	var cgroups []string
+	for _, p := range s.Peers {
+		cgroups = append(cgroups, p.Cgroup)
+	}
+	return cgroups, err
 }
 
 // clientOf returns a client of one peer.

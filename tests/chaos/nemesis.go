@@ -19,12 +19,29 @@ import (
 // machine that has much else to do.
 const recoveryTime = 4 * time.Minute
 
-// writes knows when the mesh acknowledged its last write.
+// writes knows when the mesh acknowledged its last write, and how long writes take.
 type writes struct {
 	mu      sync.Mutex // guards the fields below
 	last    time.Time
 	gap     time.Duration // the longest since takeGap
 	longest time.Duration
+	times   []time.Duration // of the attempts since takeTimes
+}
+
+// recordAttempt notes how long a client has waited for the answer to a write.
+func (w *writes) recordAttempt(took time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.times = append(w.times, took)
+}
+
+// takeTimes returns the times of the attempts since the last call.
+func (w *writes) takeTimes() []time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	times := w.times
+	w.times = nil
+	return times
 }
 
 func (w *writes) record() {

@@ -92,6 +92,22 @@ func findFaultKind(name string) (faultKind, error) {
 	return all[i], nil
 }
 
+// selectFaultKinds returns the kinds with these names, separated by commas; all if there is none.
+func selectFaultKinds(names string) ([]faultKind, error) {
+	if names == "" {
+		return listFaultKinds(), nil
+	}
+	var kinds []faultKind
+	for name := range strings.SplitSeq(names, ",") {
+		k, err := findFaultKind(name)
+		if err != nil {
+			return nil, err
+		}
+		kinds = append(kinds, k)
+	}
+	return kinds, nil
+}
+
 // makePlan returns an endless plan: the n-th fault depends on nothing but the seed, the
 // kinds and the number of peers.
 func makePlan(seed uint64, peers int, kinds []faultKind) func(n int) fault {

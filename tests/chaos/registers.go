@@ -27,6 +27,8 @@ const (
 	// keyLife is how long clients use the same keys: the search for an order takes the
 	// longer the more operations a key has.
 	keyLife = 20 * time.Second
+	// clientTimeout is how long a client waits. A write that has failed counts as if it took so long.
+	clientTimeout = 5 * time.Second
 )
 
 // runClient reads and writes registers through one peer until ctx ends.
@@ -41,7 +43,7 @@ func (r *run) runClient(ctx context.Context, id, peer int) {
 		round := int(time.Since(r.begun) / keyLife)
 		key := fmt.Sprintf("register-%d-%d", round, rng.IntN(keys))
 		c := r.mesh.clientOf(peer)
-		op, cancel := context.WithTimeout(ctx, 5*time.Second)
+		op, cancel := context.WithTimeout(ctx, clientTimeout)
 		switch rng.IntN(8) {
 		case 0:
 			r.listRegisters(op, c, id, round)
@@ -50,6 +52,8 @@ func (r *run) runClient(ctx context.Context, id, peer int) {
 		default:
 			if cm, err := r.readRegister(op, c, id, key); err == nil {
 				r.writeRegister(op, c, id, key, cm, fmt.Sprintf("%d-%d", id, n), rng.IntN(10) == 0)
+			} else {
+				r.writes.recordAttempt(clientTimeout)
 			}
 		}
 		cancel()
@@ -112,10 +116,16 @@ func (r *run) writeRegister(ctx context.Context, c *kubernetes.Clientset, id int
 	}
 	call := r.history.Tick()
 	var written corev1.ConfigMap
+	begun := time.Now()
 	result := req.Namespace(namespace).Resource("configmaps").MaxRetries(0).Do(ctx)
 	err := result.Error()
 	if err == nil && in.To != "" {
 		err = result.Into(&written)
+	}
+	if err == nil {
+		r.writes.recordAttempt(time.Since(begun))
+	} else if !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) && !apierrors.IsNotFound(err) {
+		r.writes.recordAttempt(clientTimeout)
 	}
 	switch {
 	case err == nil:
