@@ -33,7 +33,8 @@ const (
 type ingester struct {
 	*loop
 	isOpenMetrics bool
-	pending       []byte // not parsed yet
+	pending       []byte           // not parsed yet
+	kind          model.MetricType // in the last line "# TYPE"
 	size          int
 
 	samples                 []store.Sample
@@ -65,12 +66,14 @@ func (in *ingester) parseLastLine() error {
 	return in.parseLines(bytes.TrimSuffix(in.pending, []byte("\n")))
 }
 
-// parseLines takes whole lines, the last without its end. The byte after them is overwritten by one.
-func (in *ingester) parseLines(text []byte) error {
-	var p textparse.Parser
+// newParser returns a parser that goes on where the last has ended: it turns le="1" into le="1.0"
+// only after it has read that the type is a histogram, and likewise a summary's quantile.
+func (in *ingester) newParser(text []byte) (p textparse.Parser) {
+	needsType := in.kind == model.MetricTypeHistogram || in.kind == model.MetricTypeSummary
+	if needsType {
+		text = slices.Concat([]byte("# TYPE x "+in.kind+"\n"), text)
+	}
 	switch {
-	case len(text) == 0:
-		return nil
 	case !in.isOpenMetrics:
 		p = textparse.NewPromParser(text, nil, false)
 	case bytes.HasSuffix(text, []byte("# EOF")):
@@ -78,6 +81,18 @@ func (in *ingester) parseLines(text []byte) error {
 	default:
 		p = textparse.NewOpenMetricsParser(slices.Concat(text, []byte("\n# EOF")), nil)
 	}
+	if needsType {
+		_, _ = p.Next() // our own line
+	}
+	return p
+}
+
+// parseLines takes whole lines, the last without its end. The byte after them may be overwritten by one.
+func (in *ingester) parseLines(text []byte) error {
+	if len(text) == 0 {
+		return nil
+	}
+	p := in.newParser(text)
 	for last := time.Now(); ; {
 		now := time.Now()
 		if err := in.share.chargeTime(now.Sub(last), now); err != nil {
@@ -93,9 +108,12 @@ func (in *ingester) parseLines(text []byte) error {
 		}
 		switch entry {
 		case textparse.EntrySeries:
-			in.takeSample(p)
+			if in.takeSample(p); in.sampleLimit > 0 && len(in.samples)+in.refused > in.sampleLimit {
+				return fmt.Errorf("sample limit exceeded: the monitor's sampleLimit is %d", in.sampleLimit)
+			}
 		case textparse.EntryType:
 			name, kind := p.Type()
+			in.kind = kind
 			in.noteMetadata(name, kind, nil)
 		case textparse.EntryHelp:
 			name, help := p.Help()

@@ -171,8 +171,8 @@ func (p *plan) addMonitored(pod *corev1.Pod, m *monitor, s *corev1.Service) {
 			if s == nil {
 				b.Set("job", cmp.Or(pod.Labels[m.JobLabel], m.ref.Namespace+"/"+m.ref.Name))
 			} else {
-				describeObject(b, "service_", s)
-				b.Set("job", cmp.Or(s.Labels[m.JobLabel], s.Name)).Set("service", s.Name).Set(metaPrefix+"endpoint_port_name", port.servicePort)
+				describeEndpoint(b, pod, s, port)
+				b.Set("job", cmp.Or(s.Labels[m.JobLabel], s.Name)).Set("service", s.Name)
 				for _, name := range m.TargetLabels {
 					copyLabels(b, "", map[string]string{name: s.Labels[name]})
 				}
@@ -181,7 +181,7 @@ func (p *plan) addMonitored(pod *corev1.Pod, m *monitor, s *corev1.Service) {
 				copyLabels(b, "", map[string]string{name: pod.Labels[name]})
 			}
 			pool := fmt.Sprintf("%s/%s/%s/%d", strings.ToLower(m.ref.Kind[:1])+m.ref.Kind[1:], m.ref.Namespace, m.ref.Name, i)
-			if err := p.addTarget(pod, port, e, b, target{pool: pool, maxSeries: m.SampleLimit, version: m.version}); err != nil {
+			if err := p.addTarget(pod, port, e, b, target{pool: pool, sampleLimit: m.SampleLimit, version: m.version}); err != nil {
 				p.addRemark(m.ref, "a pod is not scraped: "+err.Error())
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/util/strutil"
@@ -18,22 +19,26 @@ type podPort struct {
 	name        string
 	number      int32
 	container   string // empty if none declares it
+	image       string // of that container
+	isSidecar   bool
 	servicePort string // the name that a Service has for it
 }
 
 func listPorts(pod *corev1.Pod) []podPort {
 	var ports []podPort
-	for _, c := range listLastingContainers(pod) {
+	all := listLastingContainers(pod)
+	for i, c := range all {
+		isSidecar := i < len(all)-len(pod.Spec.Containers)
 		for _, port := range c.Ports {
 			if cmp.Or(port.Protocol, corev1.ProtocolTCP) == corev1.ProtocolTCP {
-				ports = append(ports, podPort{name: port.Name, number: port.ContainerPort, container: c.Name})
+				ports = append(ports, podPort{name: port.Name, number: port.ContainerPort, container: c.Name, image: c.Image, isSidecar: isSidecar})
 			}
 		}
 	}
 	return ports
 }
 
-// listLastingContainers returns a pod's containers and sidecars.
+// listLastingContainers returns a pod's sidecars, and then its containers.
 func listLastingContainers(pod *corev1.Pod) []corev1.Container {
 	sidecars := slices.DeleteFunc(slices.Clone(pod.Spec.InitContainers), func(c corev1.Container) bool { return c.RestartPolicy == nil })
 	return append(sidecars, pod.Spec.Containers...)
@@ -85,8 +90,34 @@ func describePod(pod *corev1.Pod, port podPort) *labels.Builder {
 		"ip": pod.Status.PodIP, "host_ip": pod.Status.HostIP, "node_name": pod.Spec.NodeName, "uid": string(pod.UID), "phase": string(pod.Status.Phase),
 		"ready": strconv.FormatBool(isReady(pod)), "controller_kind": owner.Kind, "controller_name": owner.Name, "container_name": port.container,
 		"container_port_name": port.name, "container_port_number": strconv.Itoa(int(port.number)), "container_port_protocol": "TCP",
+		"container_image": port.image, "container_init": strconv.FormatBool(port.isSidecar),
 	})
 	return b
+}
+
+// describeEndpoint adds the labels of the discovery roles endpoints and endpointslice: which of the
+// two a monitor's relabelings expect depends on the Prometheus that it was written for.
+func describeEndpoint(b *labels.Builder, pod *corev1.Pod, s *corev1.Service, port podPort) {
+	describeObject(b, "service_", s)
+	copyLabels(b, metaPrefix+"endpoints_label_", s.Labels)
+	isTerminating, family := pod.DeletionTimestamp != nil, "IPv4"
+	if strings.Contains(pod.Status.PodIP, ":") {
+		family = "IPv6"
+	}
+	ready := strconv.FormatBool(isReady(pod) && !isTerminating || s.Spec.PublishNotReadyAddresses)
+	for _, role := range []string{"endpoint_", "endpointslice_"} {
+		copyLabels(b, metaPrefix+role, map[string]string{
+			"port_name": port.servicePort, "port_protocol": "TCP", "address_target_kind": "Pod", "address_target_name": pod.Name,
+		})
+	}
+	copyLabels(b, metaPrefix, map[string]string{"endpoints_name": s.Name, "endpoint_ready": ready, "endpoint_node_name": pod.Spec.NodeName})
+	copyLabels(b, metaPrefix+"endpointslice_", map[string]string{
+		"port": strconv.Itoa(int(port.number)), "address_type": family, "label_kubernetes_io_service_name": s.Name, "endpoint_node_name": pod.Spec.NodeName,
+		"endpoint_conditions_ready": ready, "endpoint_conditions_serving": strconv.FormatBool(isReady(pod)), "endpoint_conditions_terminating": strconv.FormatBool(isTerminating),
+	})
+	if pod.Spec.Subdomain == s.Name {
+		b.Set(metaPrefix+"endpoint_hostname", pod.Spec.Hostname).Set(metaPrefix+"endpointslice_endpoint_hostname", pod.Spec.Hostname)
+	}
 }
 
 func isReady(pod *corev1.Pod) bool {

@@ -42,7 +42,7 @@ func planFor(t *testing.T, annotations, kind, namespace, spec string) plan {
 	t.Helper()
 	pod := parse[corev1.Pod](t, `
 metadata: {namespace: shop, name: web-1, labels: {app.kubernetes.io/name: web}, annotations: {`+annotations+`}}
-spec: {nodeName: a, containers: [{name: main, ports: [{name: http, containerPort: 80}, {name: dns, containerPort: 53, protocol: UDP}]}]}
+spec: {nodeName: a, containers: [{name: main, image: "web:1", ports: [{name: http, containerPort: 80}, {name: dns, containerPort: 53, protocol: UDP}]}]}
 status: {phase: Running, podIP: 10.0.0.1}`)
 	service := parse[corev1.Service](t, `
 metadata: {namespace: shop, name: web, labels: {team: geese}}
@@ -136,15 +136,22 @@ func (b *bench) RoundTrip(r *http.Request) (*http.Response, error) {
 	defer b.mu.Unlock()
 	w := httptest.NewRecorder()
 	b.answer(w, r)
-	return w.Result(), nil
+	resp := w.Result()
+	resp.Body = io.NopCloser(struct{ io.Reader }{resp.Body}) // comes in parts, as over a network
+	return resp, nil
 }
 
 func newBench(t *testing.T, endpoint string) *bench {
 	t.Helper()
+	return newBenchOfSpec(t, "podMetricsEndpoints: [{"+endpoint+"}]")
+}
+
+func newBenchOfSpec(t *testing.T, spec string) *bench {
+	t.Helper()
 	s, network := store.New(store.Config{Dir: t.TempDir(), Self: "a"}), &historytest.Network{}
 	network.Serve("a", http.HandlerFunc(s.ServeSelect))
 	b := &bench{t: t, engine: query.NewEngine(network.Mesh("a", membertest.New("a")))}
-	for _, planned := range planFor(t, "", "PodMonitor", "shop", "podMetricsEndpoints: [{"+endpoint+"}]").targets {
+	for _, planned := range planFor(t, "", "PodMonitor", "shop", spec).targets {
 		b.loop = &loop{
 			target: planned.target, store: s, quota: &store.Quota{Limit: 1000},
 			read: func(ctx context.Context, w io.Writer) error { return fetchMetrics(ctx, b, planned.url, w) },
@@ -290,5 +297,58 @@ func TestANamespaceThatHasParsedTooLongPauses(t *testing.T) {
 	s, now := &share{}, time.Now()
 	if s.chargeTime(2*time.Second, now) != nil || s.chargeTime(2*time.Second, now) == nil || s.chargeTime(0, now.Add(11*time.Second)) != nil {
 		t.Error("want 3 s at once, and then a tenth of the time")
+	}
+}
+
+func TestBucketsAndQuantilesHaveOneSpellingInAllPartsOfAnAnswer(t *testing.T) {
+	for contentType, end := range map[string]string{"text/plain": "", "application/openmetrics-text": "# EOF\n"} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBench(t, "")
+			b.scrapeHandler(func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Content-Type", contentType)
+				for _, family := range [][2]string{{"h histogram", `h_bucket{le="1"`}, {"s summary", `s{quantile="1"`}, {"g gauge", `g{le="1",quantile="1"`}} {
+					fmt.Fprintln(w, "# TYPE", family[0])
+					for i := range 300 { // several parts each
+						fmt.Fprintf(w, "%s,id=\"%0200d\"} 1\n", family[1], i)
+					}
+				}
+				fmt.Fprint(w, end)
+			})
+			b.want("sum by (le) (h_bucket)", `{le="1.0"} 300`)
+			b.want("sum by (quantile) (s)", `{quantile="1.0"} 300`)
+			b.want("sum by (le, quantile) (g)", `{le="1", quantile="1"} 300`)
+			b.loop.mu.Lock()
+			defer b.loop.mu.Unlock()
+			if len(b.metadata) != 3 {
+				t.Errorf("metadata: %v", b.metadata)
+			}
+		})
+	}
+}
+
+func TestAScrapeOverItsSampleLimitFailsAsAWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBenchOfSpec(t, `sampleLimit: 2, podMetricsEndpoints: [{metricRelabelings: [{action: drop, sourceLabels: [__name__], regex: dropped}]}]`)
+		b.scrapeText("x 1\ny 2\ndropped 3\n")
+		b.want("sum(x) + sum(y) + sum(up)", "{} 4")
+		b.scrapeText("x 1\ny 2\nz 3\n")
+		b.want(`sum({__name__=~"x|y|z"}) or sum(up)`, "{} 0")
+		b.scrapeText("y 2\nz 3\n")
+		b.want(`sum({__name__=~"x|y|z"})`, "{} 5")
+	})
+}
+
+func TestRelabelingsSeeWhatPrometheusDiscoversOfAnEndpoint(t *testing.T) {
+	for name, value := range map[string]string{
+		"endpoint_ready": "false", "endpoint_node_name": "a", "endpoint_port_name": "front", "endpoint_port_protocol": "TCP",
+		"endpoint_address_target_kind": "Pod", "endpoint_address_target_name": "web-1", "endpoints_name": "web", "endpoints_label_team": "geese",
+		"endpointslice_port": "80", "endpointslice_port_name": "front", "endpointslice_address_type": "IPv4", "endpointslice_endpoint_node_name": "a",
+		"endpointslice_endpoint_conditions_ready": "false", "endpointslice_address_target_kind": "Pod", "endpointslice_label_kubernetes_io_service_name": "web",
+		"pod_container_init": "false", "pod_container_image": "web:1",
+	} {
+		spec := fmt.Sprintf(`endpoints: [{port: front, relabelings: [{action: keep, sourceLabels: [%s], regex: %q}]}]`, metaPrefix+name, value)
+		if p := planFor(t, "", "ServiceMonitor", "shop", spec); len(p.targets) != 1 {
+			t.Errorf("%s is not %s: %v", name, value, p.remarks)
+		}
 	}
 }

@@ -200,9 +200,6 @@ func (s *Scraper) applyPlan(ctx context.Context, p plan, loops map[string]*loop,
 			continue
 		}
 		quota := halveQuota(s.quotas[namespace].series)
-		if t.maxSeries > 0 {
-			quota.Limit = min(quota.Limit, t.maxSeries)
-		}
 		loops[key] = &loop{
 			target: t.target, store: s.cfg.Store, quota: quota, reportQuota: s.quotas[namespace].reports, share: s.quotas[namespace].share,
 			read: func(ctx context.Context, w io.Writer) error { return fetchMetrics(ctx, s.cfg.Transport, t.url, w) },

@@ -38,7 +38,7 @@ type target struct {
 	pinned      []string
 	relabelings []*relabel.Config // of series
 	keep        func(name string) bool
-	maxSeries   int // 0: as the machine allows
+	sampleLimit int // a scrape with more samples, after their relabeling, fails; 0: none
 }
 
 // loop scrapes one target.
