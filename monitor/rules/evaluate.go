@@ -115,7 +115,7 @@ func (r *runner) evaluateGroup(ctx context.Context, o *object, g *group) GroupSt
 		state := r.states[rule.key]
 		err := r.evaluateRule(ctx, rule, state, g.Limit, at)
 		if rule.Alert != "" && ctx.Err() == nil {
-			r.notifier.notifyReceivers(ctx, rule.Alert, state)
+			r.notifier.notifyReceivers(ctx, topic{alertName: rule.Alert, id: rule.id, interval: g.interval()}, state)
 		}
 		status.Rules = append(status.Rules, describeRule(rule, state.alerts, began, err))
 	}

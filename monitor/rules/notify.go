@@ -1,11 +1,14 @@
 package rules
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"time"
 
+	"github.com/prometheus/common/model"
 	"github.com/prometheus/prometheus/model/labels"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -29,12 +32,44 @@ const (
 	maxPerMessage  = 100
 )
 
-// receiver is told of the alerts that have the labels of Match. It has a webhook or an e-mail.
+// The times of Prometheus: an Alertmanager hears of an alert again after resendDelay, and keeps it
+// for so many rounds.
+const (
+	resendDelay = time.Minute
+	validRounds = 4
+)
+
+// receiver is told of the alerts that have the labels of Match, in one of three ways.
 type receiver struct {
-	Name    string            `json:"name"`
-	Match   map[string]string `json:"match"`
-	Webhook *webhook          `json:"webhook"`
-	Email   *email            `json:"email"`
+	Name           string            `json:"name"`
+	Match          map[string]string `json:"match"`
+	Webhook        *webhook          `json:"webhook"`
+	Email          *email            `json:"email"`
+	Alertmanager   *webhook          `json:"alertmanager"`
+	RepeatInterval model.Duration    `json:"repeatInterval"` // 0: as its way has it
+}
+
+func (r *receiver) hasOneWay() bool {
+	if r.Alertmanager != nil {
+		return r.Webhook == nil && r.Email == nil
+	}
+	return (r.Webhook == nil) != (r.Email == nil)
+}
+
+// choosePauses returns the least time between two messages about a rule, and after how long one is
+// repeated. An Alertmanager groups by itself, and forgets what is not repeated.
+func (r *receiver) choosePauses() (least, repeat time.Duration) {
+	if r.Alertmanager != nil {
+		return 0, cmp.Or(time.Duration(r.RepeatInterval), resendDelay)
+	}
+	return groupInterval, cmp.Or(time.Duration(r.RepeatInterval), repeatInterval)
+}
+
+// topic is the rule that a message is about.
+type topic struct {
+	alertName string
+	id        string        // see rule.id
+	interval  time.Duration // of its evaluations
 }
 
 // delivery is what a receiver knows of the alerts of one rule.
@@ -69,10 +104,10 @@ func (n *notifier) readReceivers(ctx context.Context) {
 	var read []receiver
 	isValid, names := yaml.UnmarshalStrict(secret.Data[receiversKey], &read) == nil && len(read) > 0, map[string]bool{"": true}
 	for _, r := range read {
-		isValid, names[r.Name] = isValid && !names[r.Name] && (r.Webhook == nil) != (r.Email == nil), true
+		isValid, names[r.Name] = isValid && !names[r.Name] && r.hasOneWay(), true
 	}
 	if !isValid { // the parser's error may quote a password
-		n.recordWarning("%s must be a list of receivers, each with a name of its own, optional match, and either webhook or email", receiversKey)
+		n.recordWarning("%s must be a list of receivers, each with a name of its own, optional match and repeatInterval, and one of webhook, email and alertmanager", receiversKey)
 		return
 	}
 	n.receivers = read
@@ -84,7 +119,7 @@ func (n *notifier) recordWarning(format string, args ...any) {
 
 // notifyReceivers sends each receiver the alerts of a rule if it has not heard of them as they are. What
 // fails is tried again after the next evaluation.
-func (n *notifier) notifyReceivers(ctx context.Context, alertName string, state *ruleState) {
+func (n *notifier) notifyReceivers(ctx context.Context, about topic, state *ruleState) {
 	if len(state.alerts) == 0 {
 		state.deliveries = nil
 		return
@@ -96,12 +131,12 @@ func (n *notifier) notifyReceivers(ctx context.Context, alertName string, state 
 		state.deliveries = map[string]*delivery{}
 	}
 	for _, r := range n.receivers {
-		due, next := chooseNews(state.alerts, r.Match, state.deliveries[r.Name], time.Now())
+		due, next := r.chooseNews(state.alerts, state.deliveries[r.Name], time.Now())
 		if len(due) == 0 || n.hasFailed[r.Name] {
 			continue
 		}
-		if err := r.sendMessage(ctx, newMessage(r.Name, alertName, due)); err != nil {
-			n.hasFailed[r.Name] = true
+		if err := r.sendAlerts(ctx, about, due); err != nil {
+			n.hasFailed[r.Name] = !errors.Is(err, errBadMessage)
 			n.recordWarning("receiver %s: %.500s", r.Name, err)
 			continue
 		}
@@ -110,7 +145,7 @@ func (n *notifier) notifyReceivers(ctx context.Context, alertName string, state 
 }
 
 // chooseNews returns the alerts that a receiver is to be sent now, if any, and what it knows then.
-func chooseNews(all alerts, match map[string]string, known *delivery, now time.Time) ([]*alert, *delivery) {
+func (r *receiver) chooseNews(all alerts, known *delivery, now time.Time) ([]*alert, *delivery) {
 	if known == nil {
 		known = &delivery{}
 	}
@@ -118,7 +153,7 @@ func chooseNews(all alerts, match map[string]string, known *delivery, now time.T
 	next := &delivery{at: now, firing: map[labels.Labels]bool{}}
 	for _, a := range all.list() {
 		isWanted := a.isFiring() || known.firing[a.labels] && !a.resolvedAt.IsZero()
-		for name, value := range match {
+		for name, value := range r.Match {
 			isWanted = isWanted && a.labels.Get(name) == value
 		}
 		if isWanted {
@@ -128,19 +163,24 @@ func chooseNews(all alerts, match map[string]string, known *delivery, now time.T
 			next.firing[a.labels] = true
 		}
 	}
-	if since := now.Sub(known.at); since < groupInterval || since < repeatInterval && maps.Equal(known.firing, next.firing) {
+	least, repeat := r.choosePauses()
+	if since := now.Sub(known.at); since < least || since < repeat && maps.Equal(known.firing, next.firing) {
 		return nil, known
 	}
 	return due, next
 }
 
-func (r *receiver) sendMessage(ctx context.Context, m *message) error {
+func (r *receiver) sendAlerts(ctx context.Context, about topic, all []*alert) error {
 	ctx, cancel := context.WithTimeout(ctx, sendWithin)
 	defer cancel()
-	if r.Webhook != nil {
-		return r.Webhook.sendMessage(ctx, m)
+	switch {
+	case r.Alertmanager != nil:
+		_, repeat := r.choosePauses()
+		return r.Alertmanager.postAlerts(ctx, all, time.Now().Add(validRounds*max(repeat, about.interval)))
+	case r.Webhook != nil:
+		return r.Webhook.postJSON(ctx, newMessage(r.Name, about, all))
 	}
-	return r.Email.sendMessage(ctx, m)
+	return r.Email.sendMessage(ctx, newMessage(r.Name, about, all))
 }
 
 // message is the payload of Alertmanager's webhook, version 4.
@@ -167,10 +207,13 @@ type messageAlert struct {
 	Fingerprint  string            `json:"fingerprint"`
 }
 
-func newMessage(receiver, alertName string, all []*alert) *message {
+// newMessage makes each rule a route of its own. Receivers keep one incident for a groupKey, and
+// close it when a message with that key says "resolved".
+func newMessage(receiver string, about topic, all []*alert) *message {
+	groupKey := fmt.Sprintf("{}/{rule=%q}:{alertname=%q}", about.id, about.alertName)
 	m := &message{
-		Version: "4", GroupKey: fmt.Sprintf("{}:{alertname=%q}", alertName), TruncatedAlerts: max(0, len(all)-maxPerMessage), Status: "resolved", Receiver: receiver,
-		GroupLabels: map[string]string{"alertname": alertName}, CommonLabels: all[0].labels.Map(), CommonAnnotations: maps.Clone(all[0].annotations),
+		Version: "4", GroupKey: groupKey, TruncatedAlerts: max(0, len(all)-maxPerMessage), Status: "resolved", Receiver: receiver,
+		GroupLabels: map[string]string{"alertname": about.alertName}, CommonLabels: all[0].labels.Map(), CommonAnnotations: maps.Clone(all[0].annotations),
 	}
 	for _, a := range all {
 		status := "resolved"

@@ -92,7 +92,7 @@ func admitObjects(objects []*object) (byNamespace map[string][]*object, remarks 
 			counts[namespace] += max(1, len(g.Rules))
 		}
 		if counts[namespace] > maxRulesOfTenant && !operator.IsClusterWide(namespace) {
-			texts = []string{"it is not used: " + errTooManyRules.Error()}
+			texts = []string{leftOut + " this object: " + errTooManyRules.Error()}
 		} else {
 			byNamespace[namespace] = append(byNamespace[namespace], o)
 		}

@@ -185,7 +185,7 @@ func TestMailIsSentOnlyWithTLSUnlessThatIsWaived(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
-	m := newMessage("ops", "Many\r\nBcc: x", []*alert{{labels: labels.FromStrings("pod", "web"), firedAt: time.Now()}})
+	m := newTestMessage("Many\r\nBcc: x")
 	e := &email{Smarthost: l.Addr().String(), From: "mesh@example.com", To: []string{"ops@example.com"}}
 	if err := e.sendMessage(t.Context(), m); err == nil || len(mails) > 0 {
 		t.Fatalf("without TLS: %v", err)

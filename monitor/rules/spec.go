@@ -35,6 +35,9 @@ const (
 	maxName = 256
 )
 
+// leftOut begins a remark on what is not evaluated. The object may be meant for a chart's own Prometheus.
+const leftOut = "a Prometheus of your own is not affected, but Skein's built-in monitoring leaves out"
+
 // object is a PrometheusRule, ready for use.
 type object struct {
 	ref     corev1.ObjectReference
@@ -63,6 +66,7 @@ type rule struct {
 	Annotations   map[string]string  `json:"annotations"`
 
 	key string // the same as long as it makes the same series
+	id  string // unique in the cluster, and the same after a change of its expression
 }
 
 func (g *group) interval() time.Duration {
@@ -78,7 +82,7 @@ func readObject(u *unstructured.Unstructured) *object {
 		err = checkGroups(o.ref.Namespace, spec.Groups)
 	}
 	if err != nil {
-		o.remarks = append(o.remarks, "it is not used: "+err.Error())
+		o.remarks = append(o.remarks, leftOut+" this object: "+err.Error())
 		return o
 	}
 	seen := map[string]int{}
@@ -94,12 +98,15 @@ func readObject(u *unstructured.Unstructured) *object {
 			maps.Copy(r.Labels, g.Labels)
 			maps.Copy(r.Labels, own)
 			if err := r.checkFields(o.ref.Namespace); err != nil {
-				o.remarks = append(o.remarks, fmt.Sprintf("the rule %.100s is not used: %.500v", r.Record+r.Alert, err))
+				o.remarks = append(o.remarks, fmt.Sprintf("%s the rule %.100s: %.500v", leftOut, r.Record+r.Alert, err))
 				continue
 			}
 			r.key = fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", []any{o.ref.Name, g.Name, r.Record, r.Alert, r.Expr.String(), r.Labels})))
 			seen[r.key]++
 			r.key += fmt.Sprint(seen[r.key])
+			r.id = fmt.Sprintf("%s/%s/%.6x", o.ref.Namespace, o.ref.Name, sha256.Sum256(fmt.Appendf(nil, "%q", []any{g.Name, r.Alert, r.Labels})))
+			seen[r.id]++
+			r.id += fmt.Sprint("-", seen[r.id])
 			g.Rules = append(g.Rules, r)
 		}
 		o.groups = append(o.groups, g)
