@@ -88,11 +88,11 @@ var (
 type Plan struct {
 	Query
 
-	selector          labels.Selector
-	matchers, filters []func([]byte) bool
-	terms             []term
-	hashes            []uint64
-	folded            []byte // room for the text that is being matched
+	selector                   labels.Selector
+	matchers, filters          []func([]byte) bool
+	terms                      []term
+	hashes                     []uint64
+	folded, shown, foldedShown []byte // room for the text that is being matched
 }
 
 // Compile checks a query. Its errors are for the user.
@@ -235,19 +235,33 @@ func matchName[T ~string](wanted, name T) bool { return wanted == "" || wanted =
 // Overlaps reports whether the query wants any time from minTime to maxTime, both included.
 func (p *Plan) Overlaps(minTime, maxTime int64) bool { return maxTime >= p.Since && minTime < p.Until }
 
-// MatchText reports whether a line's text has all words and passes all filters.
+// MatchText reports whether a line's text has all words and passes all filters. It has what it has
+// as it is written or as it is shown: see [Show].
 func (p *Plan) MatchText(text []byte) bool {
-	for _, match := range p.filters {
-		if !match(text) {
+	if len(p.filters)+len(p.terms) == 0 {
+		return true
+	}
+	isEscaped := HasEscapes(text)
+	if isEscaped {
+		p.shown = Show(p.shown, text)
+	}
+	for i, passes := range p.filters {
+		ok := passes(text)
+		if isEscaped && ok == p.Filters[i].Not { // it is not in the text as it is written
+			ok = passes(p.shown)
+		}
+		if !ok {
 			return false
 		}
 	}
 	if len(p.terms) == 0 {
 		return true
 	}
-	p.folded = Fold(p.folded, text)
+	if p.folded, p.foldedShown = Fold(p.folded, text), p.foldedShown[:0]; isEscaped {
+		p.foldedShown = Fold(p.foldedShown, p.shown)
+	}
 	for _, t := range p.terms {
-		if !t.isIn(p.folded) {
+		if !t.isIn(p.folded) && !t.isIn(p.foldedShown) {
 			return false
 		}
 	}
@@ -258,20 +272,25 @@ func (p *Plan) MatchText(text []byte) bool {
 // lines is cheaper than one at each. It looks for what word filters cannot tell of: the texts of
 // line filters, and parts of words.
 func (p *Plan) MayMatchWithin(data []byte) bool {
+	return p.mayMatchAsWritten(data) || HasEscapes(data)
+}
+
+func (p *Plan) mayMatchAsWritten(data []byte) bool {
 	for i, c := range p.Filters {
 		if !c.Regexp && !c.Not && !p.filters[i](data) {
 			return false
 		}
 	}
 	i := slices.IndexFunc(p.terms, func(t term) bool { return t.openStart || t.openEnd })
-	if i < 0 || hasColors(data) { // what looks like a color may begin between two texts
+	if i < 0 {
 		return true
 	}
 	p.folded = Fold(p.folded, data)
 	return bytes.Contains(p.folded, p.terms[i].text)
 }
 
-// WordHashes returns hashes that [AppendWordHashes] gives for every text that matches.
+// WordHashes returns hashes that [AppendWordHashes] gives for every text that matches, as it is
+// written or as it is shown.
 func (p *Plan) WordHashes() []uint64 { return p.hashes }
 
 // Offer gives result those lines of a batch that match. It fails only if ctx ends.

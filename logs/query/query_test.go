@@ -1,6 +1,7 @@
 package query_test
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -121,4 +122,62 @@ func TestNoChunkWithAMatchIsPassedOver(t *testing.T) {
 			t.Errorf("%+v in %q: want %t; %v", row.query, row.data, row.want, err)
 		}
 	}
+}
+
+func TestALineIsFoundAsItIsShownAndAsItIsWritten(t *testing.T) {
+	for line, texts := range map[string][]string{
+		`{"msg":"failed\nTimeout\tafter 5s"}`:                       {"Timeout", "after 5s", `failed\nTimeout`},
+		`{"msg":"user \"bob\" at \/cart \u003cnil\u003e"}`:          {`user "bob"`, "at /cart", "<nil>", "nil", `\u003cnil`},
+		`{"msg":"Gr\u00f6\u00DFe \u201cquoted\u201d \ud83d\ude00"}`: {"Größe", "quoted", "😀"},
+		`{"path":"C:\\new\\table"}`:                                 {`C:\new\table`, `C:\\new`, "table"},
+		`{"msg":"\u001b[31mERROR\u001b[0m: no disk"}`:               {"ERROR", "ERROR: no"},
+		`msg="\x1b[1mgr\xc3\xb6sser\033[0m than"`:                   {"grösser than"},
+		"\x1b[31mERROR\x1b[0m: no disk":                             {"ERROR: no"},
+		"a \x1b[01;31m\x1b[Kmatch\x1b[m\x1b[K of grep":              {"match", "a match of"},
+		"\x1b[38:5:9mred\x1b(B\x1b[m and \x1b[?25lplain":            {"red and plain"},
+		"see \x1b]8;;http://h\x1b\\notes\x1b]8;;\a here":            {"see notes here"},
+		`cut off \u00`: {`off \u00`},
+	} {
+		for _, text := range texts {
+			for name, c := range map[string]struct {
+				query query.Query
+				want  bool
+			}{
+				"--search": {query.Query{Words: `"` + text + `"`}, true},
+				"|=":       {query.Query{Filters: []query.Condition{{Value: text}}}, true},
+				"!=":       {query.Query{Filters: []query.Condition{{Value: text, Not: true}}}, false},
+				"|~":       {query.Query{Filters: []query.Condition{{Value: regexp.QuoteMeta(text), Regexp: true}}}, true},
+				"!~":       {query.Query{Filters: []query.Condition{{Value: regexp.QuoteMeta(text), Regexp: true, Not: true}}}, false},
+			} {
+				plan := compile(t, c.query)
+				if got := plan.MatchText([]byte(line)) && plan.MayMatchWithin([]byte("\\"+line)); got != c.want {
+					t.Errorf("%s %q in %q: got %t", name, text, line, got)
+				}
+				if plan.MatchText([]byte(`other\n`)) == c.want {
+					t.Errorf("%s %q: wrong for another line", name, text)
+				}
+			}
+		}
+	}
+}
+
+func TestNoShortcutHidesALineWithEscapes(t *testing.T) {
+	pieces := rapid.SampledFrom([]string{"a", "N", "n", "7", " ", `\`, "u00f6", "ud83d", "u001b", "x1b", "033", "\x1b", "[", "]", "(", "m", "K", "\a", `"`})
+	rapid.Check(t, func(t *rapid.T) {
+		text := []byte(strings.Join(rapid.SliceOfN(pieces, 1, 12).Draw(t, "text"), ""))
+		shown := query.Show(nil, text)
+		if !query.HasEscapes(text) && string(shown) != string(text) || len(shown) > len(text) {
+			t.Fatalf("shown as %q", shown)
+		}
+		from := rapid.IntRange(0, len(shown)).Draw(t, "from")
+		part := string(shown[from:rapid.IntRange(from, len(shown)).Draw(t, "to")])
+		known := query.AppendWordHashes(query.AppendWordHashes(nil, query.Fold(nil, text)), query.Fold(nil, shown))
+		for _, q := range []query.Query{{Words: part}, {Words: "*" + part}, {Filters: []query.Condition{{Value: part}}}} {
+			plan := compile(t, q)
+			isUnknown := slices.ContainsFunc(plan.WordHashes(), func(hash uint64) bool { return !slices.Contains(known, hash) })
+			if plan.MatchText(text) && (isUnknown || !plan.MayMatchWithin(slices.Concat([]byte(pieces.Draw(t, "before")), text))) {
+				t.Fatalf("%+v matches, and is passed over", q)
+			}
+		}
+	})
 }

@@ -99,7 +99,7 @@ func groupByStream(lines *record.Batch) []*streamLines {
 // encodeBlock returns the file of a block, and the times of its oldest and newest line. Of h it
 // takes Head and EndSeq.
 func encodeBlock(codec *record.Codec, h header, streams []*streamLines) (file []byte, minTime, maxTime int64) {
-	var index, filters, frames, folded []byte
+	var index, filters, frames, folded, shown []byte
 	var hashes []uint64
 	words := map[uint64]struct{}{}
 	minTime, maxTime = math.MaxInt64, math.MinInt64
@@ -109,6 +109,11 @@ func encodeBlock(codec *record.Codec, h header, streams []*streamLines) (file []
 			_ = record.Decode(c.Data, []*record.Stream{s.stream}, func(l record.Line) bool { // written just now
 				folded = query.Fold(folded, l.Text)
 				hashes = query.AppendWordHashes(hashes[:0], folded)
+				if query.HasEscapes(l.Text) {
+					shown = query.Show(shown, l.Text)
+					folded = query.Fold(folded, shown)
+					hashes = query.AppendWordHashes(hashes, folded)
+				}
 				for _, hash := range hashes {
 					words[hash] = struct{}{}
 				}

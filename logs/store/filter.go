@@ -13,6 +13,9 @@ const (
 
 func newWordFilter(hashes map[uint64]struct{}) wordFilter {
 	f := make(wordFilter, len(hashes)*bitsPerWord/8+8)
+	for !f.hasShownWords() {
+		f = append(f, 0)
+	}
 	for hash := range hashes {
 		for bit := range f.listBits(hash) {
 			f[bit/8] |= 1 << (bit % 8)
@@ -20,6 +23,11 @@ func newWordFilter(hashes map[uint64]struct{}) wordFilter {
 	}
 	return f
 }
+
+// hasShownWords reports whether the filter has the words of its lines as they are shown, beside those
+// that are written. Its length tells: earlier versions, which added only the latter, made it 8 bytes
+// and one and a half for each word, which is never one more than a multiple of three.
+func (f wordFilter) hasShownWords() bool { return len(f)%3 == 1 }
 
 func (f wordFilter) listBits(hash uint64) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {

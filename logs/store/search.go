@@ -38,16 +38,9 @@ func (s *Store) Search(ctx context.Context, plan *query.Plan, result query.Resul
 		}
 	}
 	scan := blockScan{store: s, reader: blockReader{codec: &s.codec}, plan: plan, result: result, heads: heads, verdicts: map[string]*record.Stream{}}
-	var firstErr error
-	for _, b := range s.putOwnFirst(blocks) {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if result.Wants(b.MinTime*1e6, b.MaxTime*1e6+999_999) {
-			firstErr = cmp.Or(firstErr, s.handleDamage(b, scan.searchBlock(ctx, b)))
-		}
-	}
-	return firstErr
+	err := scan.searchBlocks(ctx, s.putOwnFirst(blocks))
+	scan.isSecondPass = true
+	return cmp.Or(err, scan.searchBlocks(ctx, scan.unsure))
 }
 
 // putOwnFirst returns the blocks with copies last: those of a worker can be made to use up the
@@ -72,6 +65,42 @@ type blockScan struct {
 	result   query.Result
 	heads    map[uint64]record.Batch   // have been searched, by id
 	verdicts map[string]*record.Stream // nil: it does not match
+
+	// unsure are the blocks with chunks that a filter without the shown words has refused. Escapes may
+	// hide a match in any of these. They are read last, so that they cannot use up the time for the others.
+	unsure       []history.Block
+	isSecondPass bool
+}
+
+func (s *blockScan) searchBlocks(ctx context.Context, blocks []history.Block) (firstErr error) {
+	for _, b := range blocks {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if s.result.Wants(b.MinTime*1e6, b.MaxTime*1e6+999_999) {
+			firstErr = cmp.Or(firstErr, s.store.handleDamage(b, s.searchBlock(ctx, b)))
+		}
+	}
+	return firstErr
+}
+
+// judgeChunk returns what can refuse a chunk of b by its data, or nil if this pass does not read it.
+func (s *blockScan) judgeChunk(b history.Block, c chunk) func([]byte) bool {
+	words := s.plan.WordHashes()
+	if len(words) == 0 {
+		return s.plan.MayMatchWithin
+	}
+	filter := s.reader.findFilter(c)
+	switch mayHave := filter.mayHaveAll(words); {
+	case mayHave && !s.isSecondPass:
+		return s.plan.MayMatchWithin
+	case mayHave || filter.hasShownWords():
+	case s.isSecondPass:
+		return query.HasEscapes
+	case len(s.unsure) == 0 || s.unsure[len(s.unsure)-1].Path != b.Path:
+		s.unsure = append(s.unsure, b)
+	}
+	return nil
 }
 
 func (s *blockScan) searchBlock(ctx context.Context, b history.Block) error {
@@ -94,10 +123,11 @@ func (s *blockScan) searchBlock(ctx context.Context, b history.Block) error {
 		if stream == nil || s.result.AddSummary(query.Summary{Stream: stream, MinTime: c.minTime, MaxTime: c.maxTime, Lines: c.lines}) {
 			continue
 		}
-		if words := s.plan.WordHashes(); len(words) > 0 && !r.findFilter(c).mayHaveAll(words) {
+		isWanted := s.judgeChunk(b, c)
+		if isWanted == nil {
 			continue
 		}
-		err := r.readChunk(c, stream, s.plan.MayMatchWithin, func(l record.Line) {
+		err := r.readChunk(c, stream, isWanted, func(l record.Line) {
 			if ctx.Err() == nil { // one line can take a second
 				s.plan.OfferLine(l, s.result)
 			}

@@ -311,3 +311,52 @@ func TestACursorGetsEachLineOnce(t *testing.T) {
 		expect(math.MaxInt64, "7")
 	})
 }
+
+// listEscaped returns lines whose words are not those that a person sees, and one that is plain.
+func listEscaped() []string {
+	return []string{`{"msg":"failed\nTimeout"}`, `{"msg":"\u001b[31mERROR\u001b[0m: Gr\u00f6\u00dfe"}`, "\x1b[Kmatch\x1b[0m: grep", "plain timeout"}
+}
+
+func (f *fixture) expectEscaped() {
+	f.tb.Helper()
+	lines := listEscaped()
+	f.expect(query.Query{Words: "timeout"}, lines[0], lines[3])
+	f.expect(query.Query{Words: "ntimeout"}, lines[0])
+	f.expect(query.Query{Words: "error größe"}, lines[1])
+	f.expect(query.Query{Words: "match"}, lines[2])
+	f.expect(query.Query{Words: "*öß*"}, lines[1])
+	f.expect(query.Query{Words: "absent"})
+	f.expect(query.Query{Filters: []query.Condition{{Value: "match: grep"}}}, lines[2])
+}
+
+func TestStoredLinesAreFoundAsTheyAreShown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := start(t, 1<<20)
+		for i, text := range listEscaped() {
+			f.write(fmt.Sprint("pod", i), text) // a chunk each
+		}
+		f.restart()
+		f.expectEscaped()
+	})
+}
+
+// The block in testdata has the same lines, and filters with only the words that are written.
+func TestLinesThatAnEarlierVersionStoredAreFoundAsTheyAreShown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := start(t, 1<<20)
+		f.stop()
+		must(t, os.CopyFS(f.cfg.Dir, os.DirFS("testdata/written-words")))
+		f.open()
+		f.expectEscaped()
+		plan, err := query.Compile(query.Query{
+			Kind: query.Counts, Until: math.MaxInt64, Step: math.MaxInt64, Words: "timeout", Grants: map[logsearch.Source]query.Grant{logsearch.Container: {All: true}},
+		})
+		must(t, err)
+		result := plan.NewResult()
+		must(t, f.Search(t.Context(), plan, result))
+		counts, _ := result.Finish()
+		if got := slices.Collect(counts.Lines()); len(got) != 1 || got[0].ID != 2 {
+			t.Errorf("want each of two lines counted once: %+v", got)
+		}
+	})
+}
