@@ -1,7 +1,7 @@
 // Package forward sends a machine's lines to a store outside of the mesh, by syslog or OTLP/HTTP.
 //
-// Its invariant: the machine's own store is the only buffer. A receiver that is away costs no
-// memory, and gets later what the store still has; some lines it may get twice.
+// Its invariant: the machine's own store is the only buffer, but for the rest of one page. A
+// receiver that is away gets later what the store still has; some lines it may get twice.
 package forward
 
 import (
@@ -14,6 +14,7 @@ import (
 	"math"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 
@@ -33,6 +34,10 @@ const (
 	// minPause gathers lines; after failures the pause doubles up to maxPause.
 	minPause = time.Second
 	maxPause = 30 * time.Second
+	// maxAskedPause bounds the pause that a receiver can ask for.
+	maxAskedPause = 10 * time.Minute
+	// reportEvery is the least time between two warnings of rejected lines.
+	reportEvery = time.Minute
 )
 
 // Target is the receiver of lines. The zero value is none.
@@ -51,8 +56,20 @@ type sender interface {
 	closeConnections()
 }
 
-// errRefused says that the receiver will never take these lines.
-var errRefused = errors.New("the receiver refuses the lines")
+// rejection says that the receiver will never take so many of the lines, and has taken the others.
+type rejection struct {
+	lines      int
+	isTooLarge bool // it has taken none, and may take fewer at once
+	reason     string
+}
+
+func (r rejection) Error() string { return r.reason }
+
+// throttling is an error after which the receiver wants a pause.
+type throttling struct {
+	error
+	pause time.Duration
+}
 
 // Check returns what is wrong with the target or its files, for the user.
 func (t Target) Check() error {
@@ -115,6 +132,14 @@ type Forwarder struct {
 	cfg    Config
 	cursor uint64
 	sender sender // nil until the target's files could be read
+
+	// page is being sent, and unsent has its parts that the receiver has not answered for. To begin
+	// anew after a failure would spend a rate limit on the same first parts for ever.
+	page   store.Page
+	unsent [][]record.Line
+
+	rejected   rejection // since reportedAt
+	reportedAt time.Time
 }
 
 // Open takes note of where forwarding goes on: after the last line that was sent, or, the first
@@ -154,13 +179,20 @@ func (f *Forwarder) Run(ctx context.Context) {
 		case err == nil && failure != nil:
 			f.cfg.Log.InfoContext(ctx, "logs are forwarded again")
 		}
-		if failure = err; err != nil && !errors.Is(err, errRefused) {
-			_ = sleep.For(ctx, pause) // the loop looks at ctx
+		f.reportRejected(ctx)
+		if failure = err; err != nil {
+			asked, _ := errors.AsType[throttling](err)
+			_ = sleep.For(ctx, max(pause, asked.pause)) // the loop looks at ctx
 			pause = min(2*pause, maxPause)
 			continue
 		}
 		if pause = minPause; !more {
+			var reportDue <-chan time.Time
+			if f.rejected.lines > 0 {
+				reportDue = time.After(reportEvery)
+			}
 			select {
+			case <-reportDue:
 			case <-appended:
 			case <-ctx.Done():
 			}
@@ -178,25 +210,51 @@ func (f *Forwarder) sendPage(ctx context.Context) (more bool, err error) {
 		}
 		f.sender = made
 	}
-	page, err := f.cfg.Store.ReadFrom(f.cursor, math.MaxInt64)
-	if err != nil {
-		return false, err
+	isResumed := len(f.unsent) > 0
+	if !isResumed {
+		if f.page, err = f.cfg.Store.ReadFrom(f.cursor, math.MaxInt64); err != nil {
+			return false, err
+		}
+		f.unsent = splitLines(f.page.Lines, f.cfg.SendsEvents())
 	}
-	var refused error
-	for _, lines := range splitLines(page.Lines, f.cfg.SendsEvents()) {
-		sending, cancel := context.WithTimeout(ctx, sendWithin)
-		err := f.sender.sendLines(sending, lines)
-		cancel()
-		if errors.Is(err, errRefused) {
-			refused = err
-		} else if err != nil {
+	for len(f.unsent) > 0 {
+		if err := f.sendPart(ctx); err != nil {
 			return false, err
 		}
 	}
-	if f.cursor = page.Next; page.Lines.Len() > 0 {
+	page := f.page
+	if f.cursor, f.page, f.unsent = page.Next, (store.Page{}), nil; page.Lines.Len() > 0 {
 		f.saveCursor()
 	}
-	return page.More, refused
+	return page.More || isResumed, nil // lines may have come meanwhile
+}
+
+// sendPart sends the first of the unsent parts, or halves it. After an error it is still the first.
+func (f *Forwarder) sendPart(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, sendWithin)
+	defer cancel()
+	lines := f.unsent[0]
+	err := f.sender.sendLines(ctx, lines)
+	r, isRejected := errors.AsType[rejection](err)
+	switch {
+	case r.isTooLarge && len(lines) > 1:
+		f.unsent = slices.Replace(f.unsent, 0, 1, lines[:len(lines)/2], lines[len(lines)/2:])
+		return nil
+	case isRejected:
+		f.rejected.lines, f.rejected.reason = f.rejected.lines+r.lines, r.reason
+	case err != nil:
+		return err
+	}
+	f.unsent = f.unsent[1:]
+	return nil
+}
+
+// reportRejected logs how many lines are lost to the receiver, and its last reason.
+func (f *Forwarder) reportRejected(ctx context.Context) {
+	if f.rejected.lines > 0 && time.Since(f.reportedAt) >= reportEvery {
+		f.cfg.Log.WarnContext(ctx, "the receiver of logs has rejected lines", "lines", f.rejected.lines, "reason", f.rejected.reason)
+		f.rejected, f.reportedAt = rejection{}, time.Now()
+	}
 }
 
 // splitLines returns the lines in parts that are sent at once.

@@ -61,7 +61,7 @@ func readHeaders(path string) (http.Header, error) {
 func (s *otlpSender) sendLines(ctx context.Context, lines []record.Line) error {
 	body, err := proto.Marshal(convertLines(lines))
 	if err != nil {
-		return fmt.Errorf("otlp: %w: %w", errRefused, err)
+		return rejection{lines: len(lines), reason: "otlp: " + err.Error()}
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url, bytes.NewReader(body))
 	if err != nil {
@@ -75,15 +75,9 @@ func (s *otlpSender) sendLines(ctx context.Context, lines []record.Line) error {
 	if err != nil {
 		return fmt.Errorf("otlp: %w", err)
 	}
-	defer func() { _ = resp.Body.Close() }()                // only read
-	reason, _ := io.ReadAll(io.LimitReader(resp.Body, 256)) // the status decides
-	switch {
-	case resp.StatusCode/100 == 2:
-		return nil
-	case resp.StatusCode == http.StatusBadRequest || resp.StatusCode == http.StatusRequestEntityTooLarge:
-		return fmt.Errorf("otlp: %w: %s: %q", errRefused, resp.Status, reason)
-	}
-	return fmt.Errorf("otlp: %s: %q", resp.Status, reason) // a wrong token or path, too: somebody will mend it
+	defer func() { _ = resp.Body.Close() }()                   // only read
+	answer, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // without it the status decides
+	return judgeAnswer(resp, answer, len(lines), time.Now())
 }
 
 func (s *otlpSender) closeConnections() { s.transport.CloseIdleConnections() }
