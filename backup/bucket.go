@@ -110,6 +110,7 @@ func (b *bucket) Write(ctx context.Context, name string, write func(io.Writer) e
 	}()
 	_, err := b.client.PutObject(ctx, b.name, b.key(name), r, -1, minio.PutObjectOptions{
 		PartSize: partSize, ContentType: "application/octet-stream",
+		SendContentMd5:       true, // Object Lock requires a checksum, and this is the one that all stores know
 		DisableContentSha256: true, // not all stores know bodies that are signed in chunks; Keep reads the backup back
 	})
 	_ = r.CloseWithError(errors.New("the store takes no more")) // ends write if it is not done

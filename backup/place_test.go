@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -27,10 +28,23 @@ func startStore(t *testing.T) *s3mem.Backend {
 	if err := store.CreateBucket("backups"); err != nil {
 		t.Fatal(err)
 	}
-	s := httptest.NewServer(gofakes3.New(store, gofakes3.WithLogger(gofakes3.DiscardLog())).Server())
+	s := httptest.NewServer(requireChecksums(gofakes3.New(store, gofakes3.WithLogger(gofakes3.DiscardLog())).Server()))
 	t.Cleanup(s.Close)
 	t.Setenv("STORE", s.URL)
 	return store
+}
+
+// requireChecksums refuses data without a checksum, as Amazon does for a bucket with Object Lock
+// and a default retention.
+func requireChecksums(store http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPut && r.Header.Get("Content-Md5") == "" {
+			_, _ = io.Copy(io.Discard, r.Body)
+			http.Error(w, "<Error><Code>InvalidRequest</Code><Message>Content-MD5 is required</Message></Error>", http.StatusBadRequest)
+			return
+		}
+		store.ServeHTTP(w, r)
+	})
 }
 
 func openPlace(t *testing.T, target backup.Target) backup.Place {
