@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	meshv1 "skein.dev/skein/api/mesh/v1alpha1"
@@ -79,6 +82,11 @@ func (c *Controller) observeGroups(ctx context.Context) []plan.Group {
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.results, func(uid types.UID, _ map[string]plan.Result) bool { _, ok := c.inventories[uid]; return !ok })
 	maps.DeleteFunc(c.busy, func(_ types.UID, names map[string]bool) bool { return len(names) == 0 })
+	maps.DeleteFunc(c.departed, func(key machineKey, _ metav1.ObjectMeta) bool {
+		return !slices.ContainsFunc(all, func(g *meshv1.NodeGroup) bool {
+			return g.UID == key.group && slices.ContainsFunc(g.Status.Machines, func(m meshv1.Machine) bool { return m.Name == key.name })
+		})
+	})
 	return groups
 }
 
@@ -129,67 +137,140 @@ func (c *Controller) makeCalls(ctx context.Context, add func(run.Key)) error {
 			return nil
 		case <-c.calls.Wake():
 		}
-		for next := range c.calls.Take() {
+		for _, batch := range c.takeBatches() {
 			select {
 			case <-ctx.Done():
 				return nil
 			case slots <- struct{}{}:
 			}
 			running.Go(func() {
-				err := c.makeCall(ctx, next)
+				err := c.makeCall(ctx, batch)
 				<-slots
-				c.mu.Lock()
-				defer c.mu.Unlock()
-				uid, name := next.group.UID, next.Machine.Name
-				if c.results[uid] == nil {
-					c.results[uid] = map[string]plan.Result{}
-				}
-				c.results[uid][name] = plan.Result{Verb: next.Verb, Err: err}
-				delete(c.busy[uid], name)
+				c.recordResult(batch, err)
 				add(run.Key{Name: allGroups})
 			})
 		}
 	}
 }
 
-func (c *Controller) makeCall(ctx context.Context, next *call) error {
-	m := next.Machine
-	c.kit.Log.InfoContext(ctx, "cluster autoscaler acts on a machine", "nodeGroup", next.group.Name, "machine", m.Name, "call", string(next.Verb))
-	peer := plan.PeerName(&m)
-	switch next.Verb {
-	case plan.Leave:
-		return c.Mesh.Leave(ctx, peer)
-	case plan.Forget:
-		return c.Mesh.Forget(ctx, peer)
-	case plan.Create:
-		return c.createMachine(ctx, next.group, m.Name)
-	default:
-		p, err := c.findProvider(next.group)
-		if err != nil {
-			return err
+// takeBatches returns the calls that are due, those together that are made as one: all that ask a
+// provider.Resizer for machines of the same group.
+func (c *Controller) takeBatches() (batches [][]*call) {
+	c.mu.Lock() // beginCalls has added all of a group, or none
+	due := c.calls.Take()
+	c.mu.Unlock()
+	creations := map[types.UID][]*call{}
+	for next := range due {
+		if next.Verb == plan.Create {
+			creations[next.group.UID] = append(creations[next.group.UID], next)
+		} else {
+			batches = append(batches, []*call{next})
 		}
-		ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
-		defer cancel()
-		awaited := 0
-		for _, other := range next.group.Status.Machines {
-			if plan.IsAwaited(&other) {
-				awaited++
-			}
+	}
+	for _, all := range creations {
+		p, _ := c.findProvider(all[0].group) // each call reports why there is none
+		if _, ok := p.(provider.Resizer); ok {
+			batches = append(batches, all)
+		} else {
+			batches = slices.AppendSeq(batches, slices.Chunk(all, 1))
 		}
-		return p.Delete(ctx, m, awaited)
+	}
+	return batches
+}
+
+func (c *Controller) recordResult(batch []*call, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, made := range batch {
+		uid, name := made.group.UID, made.Machine.Name
+		if c.results[uid] == nil {
+			c.results[uid] = map[string]plan.Result{}
+		}
+		c.results[uid][name] = plan.Result{Verb: made.Verb, Err: err}
+		delete(c.busy[uid], name)
 	}
 }
 
-// createMachine has the provider make a machine. If that fails its token is revoked.
-func (c *Controller) createMachine(ctx context.Context, g *meshv1.NodeGroup, name string) error {
+func (c *Controller) makeCall(ctx context.Context, batch []*call) error {
+	for _, one := range batch {
+		c.kit.Log.InfoContext(ctx, "cluster autoscaler acts on a machine", "nodeGroup", one.group.Name, "machine", one.Machine.Name, "call", string(one.Verb))
+	}
+	g, m, verb := batch[0].group, batch[0].Machine, batch[0].Verb
+	switch verb {
+	case plan.Leave:
+		c.rememberNode(g, m)
+		return c.Mesh.Leave(ctx, plan.PeerName(&m))
+	case plan.Forget:
+		return c.Mesh.Forget(ctx, plan.PeerName(&m))
+	default:
+	}
 	p, err := c.findProvider(g)
 	if err != nil {
 		return err
 	}
+	resizer, isResizer := p.(provider.Resizer)
+	if isResizer {
+		turn := c.findTurn(g.Spec.Provider)
+		turn.Lock() // who has it ends with ctx, too
+		defer turn.Unlock()
+	}
+	switch {
+	case verb != plan.Create:
+		return c.deleteMachine(ctx, p, g, m)
+	case isResizer:
+		return resizer.Grow(ctx, int32(len(batch)))
+	case len(batch) > 1:
+		return fmt.Errorf("provider %s has changed its kind during the call", g.Spec.Provider)
+	}
+	return c.createMachine(ctx, p, g, m.Name)
+}
+
+func (c *Controller) findTurn(providerName string) *sync.Mutex {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.turns[providerName] == nil {
+		c.turns[providerName] = &sync.Mutex{}
+	}
+	return c.turns[providerName]
+}
+
+// machineKey names a machine among those of all groups.
+type machineKey struct {
+	group types.UID
+	name  string
+}
+
+// rememberNode keeps the labels and annotations of a machine's Node: some providers find the machine by them.
+func (c *Controller) rememberNode(g *meshv1.NodeGroup, m meshv1.Machine) {
+	obj, _, _ := c.nodes.GetStore().GetByKey(m.Node) // a store in memory does not fail
+	if node, ok := obj.(*corev1.Node); ok {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.departed[machineKey{g.UID, m.Name}] = metav1.ObjectMeta{Labels: node.Labels, Annotations: node.Annotations}
+	}
+}
+
+func (c *Controller) deleteMachine(ctx context.Context, p provider.Provider, g *meshv1.NodeGroup, m meshv1.Machine) error {
+	ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
+	defer cancel()
+	awaited := 0
+	for _, other := range g.Status.Machines {
+		if plan.IsAwaited(&other) {
+			awaited++
+		}
+	}
+	c.mu.Lock()
+	node := c.departed[machineKey{g.UID, m.Name}]
+	c.mu.Unlock()
+	return p.Delete(ctx, m, awaited, node)
+}
+
+// createMachine has the provider make a machine. If that fails its token is revoked.
+func (c *Controller) createMachine(ctx context.Context, p provider.Provider, g *meshv1.NodeGroup, name string) error {
 	var revoke func(context.Context) error
 	within, cancel := context.WithTimeout(ctx, g.Spec.ProvisionTimeout.Duration)
 	defer cancel()
-	err = p.Create(within, name, func(fullPeer bool) (token, address string, err error) {
+	err := p.Create(within, name, func(fullPeer bool) (token, address string, err error) {
 		token, address, revoke, err = c.Mesh.Invite(within, fullPeer, g.Spec.ProvisionTimeout.Duration)
 		return token, address, err
 	})

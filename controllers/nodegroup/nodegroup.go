@@ -82,6 +82,9 @@ type Controller struct {
 	mu      sync.Mutex // guards the fields below
 	busy    map[types.UID]map[string]bool
 	results map[types.UID]map[string]plan.Result
+	// departed has the Nodes of machines that leave, by group and machine: a Node is gone before its machine is deleted.
+	departed map[machineKey]metav1.ObjectMeta
+	turns    map[string]*sync.Mutex // of the providers that take one call at a time
 }
 
 // New takes its informers from kit.
@@ -128,6 +131,7 @@ func (c *Controller) forgetAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.busy, c.results = map[types.UID]map[string]bool{}, map[types.UID]map[string]plan.Result{}
+	c.departed, c.turns = map[machineKey]metav1.ObjectMeta{}, map[string]*sync.Mutex{}
 }
 
 // listOldestFirst returns an informer's objects.

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	meshv1 "skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/controllers/nodegroup/plan"
 	"skein.dev/skein/internal/noproxy"
@@ -64,7 +66,7 @@ func (c *command) Create(ctx context.Context, name string, invite Invite) error 
 }
 
 // Delete implements Provider.
-func (c *command) Delete(ctx context.Context, m meshv1.Machine, _ int) error {
+func (c *command) Delete(ctx context.Context, m meshv1.Machine, _ int, _ metav1.ObjectMeta) error {
 	_, err := c.run(ctx, nil, "", "delete", c.group, cmp.Or(m.ID, m.Name))
 	return err
 }

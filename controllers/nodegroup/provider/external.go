@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	meshv1 "skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/quantity"
@@ -146,18 +147,25 @@ func (s *session) fetchTemplate(ctx context.Context) *corev1.Node {
 }
 
 // Create implements Provider. The protocol has no place for a name or a token.
-func (e *external) Create(ctx context.Context, _ string, _ Invite) error {
-	return e.withSession(func(s *session) {
-		s.callMethod(ctx, "NodeGroupIncreaseSize", message{}.withNumber(1, 1).withText(2, e.group))
+func (e *external) Create(ctx context.Context, _ string, _ Invite) error { return e.Grow(ctx, 1) }
+
+// Grow implements Resizer. Some servers answer only when the machines run.
+func (e *external) Grow(ctx context.Context, n int32) error {
+	err := e.withSession(func(s *session) {
+		s.callMethod(ctx, "NodeGroupIncreaseSize", message{}.withNumber(1, n).withText(2, e.group))
 	})
+	if status.Code(err) == codes.DeadlineExceeded {
+		return nil
+	}
+	return err
 }
 
 // Delete implements Provider.
-func (e *external) Delete(ctx context.Context, m meshv1.Machine, awaited int) error {
+func (e *external) Delete(ctx context.Context, m meshv1.Machine, awaited int, node metav1.ObjectMeta) error {
 	return e.withSession(func(s *session) {
 		if m.ID != "" {
-			node := message{}.withText(1, m.ID).withText(2, cmp.Or(m.Node, m.ID))
-			s.callMethod(ctx, "NodeGroupDeleteNodes", message{}.withText(1, string(node)).withText(2, e.group))
+			described := message{}.withText(1, m.ID).withText(2, cmp.Or(m.Node, m.ID)).withMap(3, node.Labels).withMap(4, node.Annotations)
+			s.callMethod(ctx, "NodeGroupDeleteNodes", message{}.withText(1, string(described)).withText(2, e.group))
 			return
 		}
 		s.callMethod(ctx, "Refresh", nil)

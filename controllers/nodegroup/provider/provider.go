@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/yaml"
 
@@ -27,8 +28,16 @@ type Provider interface {
 	// Create makes one machine, under the name if it can. It may return before that has joined.
 	Create(ctx context.Context, name string, invite Invite) error
 	// Delete deletes a machine, or takes back the request for one that has no ID. awaited is
-	// the number of others without an ID, whose requests must stand.
-	Delete(ctx context.Context, m meshv1.Machine, awaited int) error
+	// the number of others without an ID, whose requests must stand. node is what the machine's
+	// Node had, as far as that is known.
+	Delete(ctx context.Context, m meshv1.Machine, awaited int, node metav1.ObjectMeta) error
+}
+
+// Resizer is a Provider that keeps a size for its group. It may read that and then set it without
+// a lock, so those of one name must get their calls of Grow and Delete one at a time.
+type Resizer interface {
+	// Grow asks for n more machines. If no answer comes in time they may come all the same, which is no error.
+	Grow(ctx context.Context, n int32) error
 }
 
 // Invite returns a join token for one machine, and the address at which to use it.

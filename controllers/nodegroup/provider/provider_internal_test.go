@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	meshv1 "skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/controllers/nodegroup/plan"
@@ -58,8 +59,8 @@ esac`), 0o700))
 	p, err = Find(dir, "rack", "big")
 	must(t, err)
 	must(t, p.Create(t.Context(), "good", invite))
-	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "good", ID: "m1"}, 0))
-	expectError(t, p.Delete(t.Context(), meshv1.Machine{Name: "--all"}, 0), "is no name")
+	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "good", ID: "m1"}, 0, metav1.ObjectMeta{}))
+	expectError(t, p.Delete(t.Context(), meshv1.Machine{Name: "--all"}, 0, metav1.ObjectMeta{}), "is no name")
 	log, _ := os.ReadFile(filepath.Join(dir, "log"))
 	if diff := cmp.Diff("create big good full-false 192.0.2.1:6443 []\ncreate big bad full-false 192.0.2.1:6443 []\n"+
 		"create big good full-true 192.0.2.1:6443 []\ndelete big m1\n", string(log)); diff != "" {
@@ -74,7 +75,7 @@ esac`), 0o700))
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	expectError(t, p.Delete(ctx, meshv1.Machine{Name: "slow"}, 0), "deadline exceeded")
+	expectError(t, p.Delete(ctx, meshv1.Machine{Name: "slow"}, 0, metav1.ObjectMeta{}), "deadline exceeded")
 }
 
 func TestOnlyWhatTheAdministratorHasPutThereIsRun(t *testing.T) {
@@ -141,8 +142,8 @@ func TestExternalGRPCIsSpokenAsItsProtoFileSays(t *testing.T) {
 		t.Errorf("%+v: %s", got, diff)
 	}
 	must(t, p.Create(t.Context(), "g-1", nil))
-	must(t, p.Delete(t.Context(), meshv1.Machine{ID: "a", Node: "n"}, 0))
-	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "g-1"}, 0))
+	must(t, p.Delete(t.Context(), meshv1.Machine{ID: "a", Node: "n"}, 0, metav1.ObjectMeta{}))
+	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "g-1"}, 0, metav1.ObjectMeta{}))
 	for _, want := range []string{
 		"Refresh ", "NodeGroups ", "NodeGroupNodes \x0a\x01g", "NodeGroupTemplateNodeInfo \x0a\x01g", "NodeGroupIncreaseSize \x08\x01\x12\x01g",
 		"NodeGroupDeleteNodes \x0a\x06\x0a\x01a\x12\x01n\x12\x01g", "Refresh ", "NodeGroupNodes \x0a\x01g", "NodeGroupTargetSize \x0a\x01g",
@@ -155,7 +156,7 @@ func TestExternalGRPCIsSpokenAsItsProtoFileSays(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "g-1"}, 1))
+	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "g-1"}, 1, metav1.ObjectMeta{}))
 	for len(requests) > 0 {
 		if got := <-requests; strings.HasPrefix(got, "NodeGroupDecrease") {
 			t.Error("the request for another machine was taken back")

@@ -3,6 +3,8 @@ package provider
 import (
 	"bytes"
 	"fmt"
+	"maps"
+	"slices"
 
 	"google.golang.org/protobuf/encoding/protowire"
 )
@@ -17,6 +19,13 @@ func (m message) withText(field protowire.Number, text string) message {
 
 func (m message) withNumber(field protowire.Number, n int32) message {
 	return protowire.AppendVarint(protowire.AppendTag(m, field, protowire.VarintType), uint64(n))
+}
+
+func (m message) withMap(field protowire.Number, all map[string]string) message {
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		m = m.withText(field, string(message{}.withText(1, key).withText(2, all[key])))
+	}
+	return m
 }
 
 // scanFields calls f with each field and its encoded value, up to the first that is malformed.
