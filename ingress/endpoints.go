@@ -112,7 +112,7 @@ func (s *Server) resolveBackends(all map[feed.BackendKey]bool, known map[feed.Ba
 			changed = true
 		}
 		if e != nil && e.Alias && !changed {
-			_, changed = stale[types.NamespacedName{Namespace: s.findAliasedNamespace(key.Service)}]
+			_, changed = stale[types.NamespacedName{Namespace: s.findAliasedNamespace(key)}]
 		}
 		if e == nil || changed || e.Refused == feed.ErrTooMany {
 			e = s.findEndpoints(key, book)
@@ -129,7 +129,7 @@ func listBackends(ports []*route.Port) map[feed.BackendKey]bool {
 	for _, p := range ports {
 		for _, l := range p.Listeners {
 			for b := range l.Table.ListBackends() {
-				all[feed.BackendKey{Service: b.Service, Port: b.Port, Network: l.Protocol.Network()}] = true
+				all[feed.NewBackendKey(b, l.Protocol.Network())] = true
 			}
 		}
 	}

@@ -31,9 +31,22 @@ func (s serviceSource) hasAddress(a netip.Addr) bool {
 	})
 }
 
+// findBackendService returns the Service of a backend. For an auth-url it makes up one of type ExternalName, so
+// that a tenant reaches nothing by it that a backend could not.
+func (s serviceSource) findBackendService(b feed.BackendKey) (*corev1.Service, error) {
+	if b.Host == "" {
+		return s.services.Services(b.Service.Namespace).Get(b.Service.Name)
+	}
+	svc := &corev1.Service{Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: b.Host}}
+	if svc.Namespace = b.Service.Namespace; strings.HasSuffix(b.Host, ".svc") {
+		svc.Spec.ExternalName += "." + s.domain
+	}
+	return svc, nil
+}
+
 // findEndpoints returns where a backend is.
 func (s serviceSource) findEndpoints(b feed.BackendKey, book func() *addressBook) *feed.Endpoints {
-	svc, err := s.services.Services(b.Service.Namespace).Get(b.Service.Name)
+	svc, err := s.findBackendService(b)
 	if err != nil {
 		return &feed.Endpoints{Missing: true}
 	}
@@ -92,8 +105,8 @@ func (s serviceSource) readAlias(svc *corev1.Service) (to types.NamespacedName, 
 }
 
 // findAliasedNamespace returns that of the Service which one of type ExternalName names; empty: it names none.
-func (s serviceSource) findAliasedNamespace(alias types.NamespacedName) string {
-	svc, err := s.services.Services(alias.Namespace).Get(alias.Name)
+func (s serviceSource) findAliasedNamespace(alias feed.BackendKey) string {
+	svc, err := s.findBackendService(alias)
 	if err != nil {
 		return ""
 	}

@@ -38,25 +38,25 @@ type exchange struct {
 }
 
 // echoedHeaders are those that the pod of a site tells of.
-var echoedHeaders = []string{"Authorization", "Proxy", "Upgrade", "X-Forwarded-Prefix", "X-User"}
+var echoedHeaders = []string{"Authorization", "Proxy", "Upgrade", "X-Forwarded-Prefix", "X-User", "X_User"}
 
 func echoRequest(w http.ResponseWriter, r *http.Request) {
 	if _, err := io.Copy(io.Discard, r.Body); err != nil {
 		return
 	}
-	seen := r.RequestURI
+	seen := []string{r.RequestURI}
 	for _, name := range echoedHeaders {
 		if value := r.Header.Get(name); value != "" {
-			seen += " " + name + "=" + value
+			seen = append(seen, name+"="+value)
 		}
 	}
 	if sum := r.Trailer.Get("Sum"); sum != "" {
-		seen += " trailer=" + sum
+		seen = append(seen, "trailer="+sum)
 	}
 	if strings.HasSuffix(r.Host, ".internal") {
-		seen += " host=" + r.Host
+		seen = append(seen, "host="+r.Host)
 	}
-	w.Header().Set("Seen", seen)
+	w.Header().Set("Seen", strings.Join(seen, " "))
 	w.Header()["Content-Type"] = nil
 	if to, _, _ := strings.Cut(r.Header.Get("Upgrade"), ","); to != "" {
 		w.Header().Set("Connection", "Upgrade")
@@ -73,6 +73,19 @@ func echoRequest(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// judgeRequest is the server of an auth-url. It answers with the status that the header Ticket has, and
+// names as the user what it was asked about.
+func judgeRequest(w http.ResponseWriter, r *http.Request) {
+	status, _ := strconv.Atoi(r.Header.Get("Ticket"))
+	if r.Header.Get("Anonymous") == "" {
+		w.Header().Set("X-User", r.Method+","+r.RequestURI+","+r.Header.Get("X-Original-Method")+","+r.Header.Get("X-Original-Url"))
+	}
+	if r.Header.Get("Renew") != "" {
+		w.Header().Set("Set-Cookie", "session=new")
+	}
+	w.WriteHeader(cmp.Or(status, http.StatusUnauthorized))
+}
+
 func startEcho(t *testing.T, handler http.HandlerFunc) string {
 	t.Helper()
 	pod := httptest.NewServer(handler)
@@ -80,11 +93,11 @@ func startEcho(t *testing.T, handler http.HandlerFunc) string {
 	return pod.Listener.Addr().String()
 }
 
-// describeSites returns the objects of all sites, whose pod is at an address.
-func describeSites(pod string) []runtime.Object {
-	users := &corev1.Secret{Data: map[string][]byte{"auth": []byte("ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n")}}
+// describeSites returns the objects of all sites, with the addresses of their pod and of the server for auth-url.
+func describeSites(pod, sso string) []runtime.Object {
+	users := &corev1.Secret{Data: map[string][]byte{"auth": []byte(siteUsers)}}
 	users.Namespace, users.Name = "ns", "users"
-	objects := append(newPods("web", pod), users)
+	objects := append(append(newPods("web", pod), newPods("sso", sso)...), users)
 	for _, s := range listSites() {
 		for n, text := range s.ingresses {
 			words := strings.Fields(text)
@@ -148,7 +161,7 @@ func checkSites(t *testing.T, at string, differs func(exchange) string) {
 }
 
 func TestRequestsFareAsWithIngressNginx(t *testing.T) {
-	m := startMachine(t, describeSites(startEcho(t, echoRequest))...)
+	m := startMachine(t, describeSites(startEcho(t, echoRequest), startEcho(t, judgeRequest))...)
 	m.serves(t, "http://plain.example/")
 	checkSites(t, m.port(80), func(exchange) string { return "" })
 }

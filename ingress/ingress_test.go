@@ -270,7 +270,7 @@ func TestRequestsReachPods(t *testing.T) {
 	objects := append(newPods("web", startPod(t), deadAt), newPods("none")...)
 	limited, odd := newIngress("limited", "small.example", "/", "web"), newIngress("odd", "odd.example", "/", "none")
 	limited.Annotations["nginx.ingress.kubernetes.io/proxy-body-size"] = "3"
-	odd.Annotations["nginx.ingress.kubernetes.io/auth-url"] = "http://x"
+	odd.Annotations["nginx.ingress.kubernetes.io/auth-url"] = ""
 	m := startMachine(t, append(objects, newIngress("web", "shop.example", "/shop", "web"), limited, odd)...)
 	m.becomes(t, "http://shop.example/shop/cart", 200, "shop.example/shop/cart body for 127.0.0.1 upgrade=")
 	for range 20 { // half of them meet the dead pod first

@@ -166,7 +166,7 @@ func TestAnIngressLetsInOnlyWhomItWants(t *testing.T) {
 		annotated("costly", "auth-type", "basic", "auth-secret", "costly"), costly,
 		annotated("nobody", "auth-type", "basic", "auth-secret", "missing"),
 		annotated("foreign", "auth-type", "basic", "auth-secret", "other/users"),
-		annotated("outside", "auth-url", "http://sso.example/auth"),
+		annotated("outside", "auth-url", "ftp://sso"),
 		annotated("mutual", "auth-tls-secret", "ns/ca"),
 	)...)
 	m.becomes(t, "http://open.example/", 200, "open.example/ body for 127.0.0.1 upgrade=")

@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -62,6 +63,11 @@ func (s *Server) readIngresses() (plan ingressPlan) {
 			key.Class = uids[name]
 			plan.objects[key] = i
 		}
+		if class := s.findPortsClass(name); class != nil {
+			key := feed.NewKey(class)
+			key.Class = uids[name]
+			plan.objects[key] = class
+		}
 	}
 	s.tellOfIngresses(all, tables)
 	return plan
@@ -96,12 +102,36 @@ func (s *Server) tellOfIngresses(all []*networkingv1.Ingress, tables map[string]
 		}
 		tell("AnnotationNotCarriedOut", "These annotations have no effect here", route.ListUnknown(i))
 		tell("IngressClosed", "Nobody is let in", route.ListClosed(i))
+		tell("ProxiesNotTrusted", "No proxy in front of it is believed", s.listProxyFaults(i, own))
 		tell("PathNotServed", "These paths lead nowhere", route.ListUnserved(i))
 		if table := tables[own]; table != nil {
 			tell("PathNotServed", "It is a canary, and no Ingress of its namespace without one has these paths", table.ListLoneCanaries(types.NamespacedName{Namespace: i.Namespace, Name: i.Name}))
 		}
 	}
 	s.told = told
+}
+
+// listProxyFaults returns why what its class says of proxies does not hold for an Ingress. own is the class at whose
+// addresses it is served, or "".
+func (s *Server) listProxyFaults(i *networkingv1.Ingress, own string) (out []string) {
+	if class := s.findPortsClass(own); class != nil {
+		if fault := route.ReadProxies(class).Fault; fault != "" {
+			out = append(out, fault+". Until then Ingresses with a list of addresses let nobody in")
+		}
+	} else if class, err := s.classes.Get(ingressclass.Of(i)); err == nil && route.NamesProxies(class) {
+		out = append(out, "for the machines' ports, move the annotations of IngressClass "+class.Name+" to one with the name "+ingressclass.Name+" and no address of its own")
+	}
+	return out
+}
+
+// findPortsClass returns the class that names the proxies in front of a class's own addresses, or with "" of the
+// machines' ports, which many classes share; nil: there is none.
+func (s *Server) findPortsClass(own string) *networkingv1.IngressClass {
+	class, err := s.classes.Get(cmp.Or(own, ingressclass.Name))
+	if err != nil || !route.NamesProxies(class) || own == "" && ingressclass.HasOwnAddress(class) {
+		return nil
+	}
+	return class
 }
 
 // givesWay reports whether a pod on this machine's own network wants to listen on one of our

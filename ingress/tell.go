@@ -57,6 +57,10 @@ func (s *Server) tellOfTrouble(t feed.Trouble) {
 		return
 	}
 	about.UID = owner.GetUID()
+	if t.Backend.Host != "" {
+		s.tellOfAuthServer(about, t)
+		return
+	}
 	switch t.Refused { // no words of the data plane's own get into an event
 	case feed.ErrInside, feed.ErrIsolated, feed.ErrDatagrams, feed.ErrLent:
 		s.tellOnce(about, service.Name, "ExternalNameRefused", fmt.Sprintf("Service %s is of type ExternalName: %v", service.Name, t.Refused))
@@ -68,6 +72,17 @@ func (s *Server) tellOfTrouble(t feed.Trouble) {
 		if slices.ContainsFunc(state.Backends[t.Backend].All, func(e feed.Endpoint) bool { return e.Address == t.Pod }) {
 			s.tellOfSilentPod(about, t)
 		}
+	}
+}
+
+// tellOfAuthServer tells why the server of an auth-url is not asked.
+func (s *Server) tellOfAuthServer(about *corev1.ObjectReference, t feed.Trouble) {
+	switch t.Refused {
+	case feed.ErrInside, feed.ErrIsolated, feed.ErrForeign, feed.ErrTooMany:
+		s.tell(about, "AuthURLRefused", fmt.Sprintf("Nobody is let in. Let auth-url name a host that an Ingress on the same ports serves; for any other, as %s, "+
+			"the rule of an ExternalName holds: %v", t.Backend.Host, t.Refused))
+	default:
+		s.tell(about, "PodNotReached", fmt.Sprintf("A pod of its auth-url %s does not answer. If a NetworkPolicy isolates it, that must allow the addresses of all machines, by ipBlock", t.Backend.Host))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -38,8 +39,12 @@ func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
 // logRequest writes a line of the access log. It leaves out the query, which often has secrets.
 func (h *handler) logRequest(w *recorder, r *http.Request, c *call, began time.Time) {
+	client := r.RemoteAddr
+	if c.visit.Client != readAddress(client) { // a proxy has named it, without a port
+		client = netip.AddrPortFrom(c.visit.Client, 0).String()
+	}
 	attrs := []slog.Attr{
-		slog.String("client", r.RemoteAddr), slog.String("method", r.Method), slog.String("host", clipText(r.Host)), slog.String("path", clipText(r.URL.EscapedPath())),
+		slog.String("client", client), slog.String("method", r.Method), slog.String("host", clipText(r.Host)), slog.String("path", clipText(r.URL.EscapedPath())),
 		slog.String("protocol", r.Proto), slog.Bool("tls", r.TLS != nil), slog.Int("status", cmp.Or(w.status, c.status, statusClientGone)),
 		slog.Int64("bytes", w.bytes), slog.Float64("seconds", time.Since(began).Seconds()), slog.String("userAgent", clipText(r.UserAgent())),
 	}

@@ -2,8 +2,11 @@ package dataplane
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"net/netip"
+	"slices"
 	"syscall"
 	"time"
 
@@ -14,14 +17,15 @@ import (
 
 // How long the daemon is not asked, or told, the same again: requests are not to make it work.
 const (
-	askAgainAfter  = time.Second
-	tellAgainAfter = 10 * time.Second
+	askAgainAfter    = time.Second
+	tellAgainAfter   = 10 * time.Second
+	lookUpAgainAfter = 10 * time.Second
 )
 
 // daemon asks the daemon what only that knows, one question at a time.
 type daemon struct {
 	waiting chan question
-	recent  *utilcache.Expiring // answers by netip.Addr, and true by feed.Trouble
+	recent  *utilcache.Expiring // answers by netip.Addr and by name, and true by feed.Trouble
 }
 
 type question struct {
@@ -57,6 +61,21 @@ func (d *daemon) tell(t feed.Trouble) {
 		d.recent.Set(t, true, tellAgainAfter)
 	default:
 	}
+}
+
+// leadsInside reports whether a name has an address that [daemon.checkOutside] refuses.
+func (d *daemon) leadsInside(ctx context.Context, host string) bool {
+	if inside, known := d.recent.Get(host); known {
+		return inside.(bool) // names have nothing else
+	}
+	all, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	inside := slices.ContainsFunc(all, func(a netip.Addr) bool {
+		return errors.Is(d.checkOutside(ctx, "", netip.AddrPortFrom(a, 0).String(), nil), feed.ErrInside)
+	})
+	if err == nil && ctx.Err() == nil {
+		d.recent.Set(host, inside, lookUpAgainAfter)
+	}
+	return inside
 }
 
 // checkOutside is the dialCheck for Services of type ExternalName.

@@ -47,6 +47,7 @@ type server struct {
 	objects      map[feed.Key]gateway.Object
 	reader       feed.Reader                  // on objects
 	tables       map[types.UID]*route.Table   // of Ingresses, by class
+	proxies      map[types.UID]route.Proxies  // likewise
 	gatewayPorts map[feed.PortKey]*route.Port // of the Gateway API
 	targets      targets
 	loads        loads

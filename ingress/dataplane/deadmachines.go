@@ -38,17 +38,17 @@ type call struct {
 	table   *route.Table // that has the rule
 	target  *url.URL     // by which the pod is asked
 	vouched http.Header  // what the pod gets in place of the client's headers with these names
+	cookies []string     // that the server of an auth-url sets
 	answer  http.Header  // that the client gets
 }
 
 type callKey struct{}
 
 func (c *call) nameBackend(b *route.Backend) feed.BackendKey {
-	key := feed.BackendKey{Service: b.Service, Port: b.Port, Network: "tcp"}
 	if c.udp {
-		key.Network = "udp"
+		return feed.NewBackendKey(b, "udp")
 	}
-	return key
+	return feed.NewBackendKey(b, "tcp")
 }
 
 // countLoad counts the call for its Service until end is called.

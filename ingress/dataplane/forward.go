@@ -23,12 +23,7 @@ func rewriteRequest(p *httputil.ProxyRequest) {
 	v, h := c.visit, p.Out.Header
 	p.Out.URL = c.target // the proxy has dropped what it cannot parse of the query
 	p.Out.Host = cmp.Or(c.Expand(c.backend.Filters.Host, v), p.In.Host)
-	c.dropClaims(h)
-	for name, values := range c.vouched {
-		if len(values) > 0 {
-			h[name] = values
-		}
-	}
+	c.replaceClaims(h)
 	h.Set("X-Forwarded-For", v.Client.String())
 	h.Set("X-Real-Ip", v.Client.String())
 	h.Set("X-Forwarded-Host", p.In.Host)
@@ -55,18 +50,35 @@ func (c *call) vouch(name string, values ...string) {
 		c.vouched = http.Header{}
 	}
 	c.vouched[http.CanonicalHeaderKey(name)] = values
+	if plain := normalizeHeader(name); c.vouched[plain] == nil {
+		c.vouched[plain] = nil // dropClaims looks for this spelling
+	}
+}
+
+// replaceClaims puts what has been vouched for in the place of what the client says.
+func (c *call) replaceClaims(h http.Header) {
+	c.dropClaims(h)
+	for name, values := range c.vouched {
+		if len(values) > 0 {
+			h[name] = values
+		}
+	}
 }
 
 // dropClaims removes what a client says of itself in the place of a proxy. To many programs, such as
 // those behind WSGI and FastCGI, X_Real_Ip is the same header as X-Real-Ip, and Proxy sets HTTP_PROXY.
 func (c *call) dropClaims(h http.Header) {
 	for name := range h {
-		plain := http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-"))
+		plain := normalizeHeader(name)
 		_, vouched := c.vouched[plain]
 		if vouched || plain == "Forwarded" || plain == "X-Real-Ip" || strings.HasPrefix(plain, "X-Forwarded-") || plain == "Proxy" && c.Owner.Kind == route.KindIngress {
 			delete(h, name)
 		}
 	}
+}
+
+func normalizeHeader(name string) string {
+	return http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-"))
 }
 
 // trailed is the body of a request whose trailers, as far as they were announced, are passed on at its end.
@@ -116,6 +128,7 @@ func rewriteAnswer(resp *http.Response) error {
 		}
 	}
 	c.watchSilence(resp)
+	c.passCookies(resp)
 	c.backend.Filters.CORS.SetHeaders(resp.Header, resp.Request.Header)
 	route.EditHeader(resp.Header, c.backend.Filters.Response)
 	c.answer["Content-Type"] = nil // the pod's is added to it; without one the server would guess

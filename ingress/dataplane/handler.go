@@ -15,21 +15,26 @@ import (
 	"sync"
 	"time"
 
+	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/ingress/route"
 )
 
 // handler answers the requests of clients from outside.
 type handler struct {
-	proxy     *httputil.ReverseProxy
-	door      doorkeeper
-	certs     *certificates
-	metrics   *requestCounts
-	accessLog *slog.Logger // nil: there is none
-	log       *slog.Logger
+	proxy       *httputil.ReverseProxy
+	backends    *backends
+	door        doorkeeper
+	limiter     route.Limiter
+	authorities authorityCache
+	certs       *certificates
+	metrics     *requestCounts
+	accessLog   *slog.Logger // nil: there is none
+	log         *slog.Logger
 }
 
 func newHandler(to *backends, certs *certificates, m *requestCounts, log *slog.Logger) *handler {
 	h := &handler{door: doorkeeper{secrets: certs.secrets, comparing: make(chan struct{}, 1)}, certs: certs, metrics: m, log: log}
+	h.backends, h.authorities.secrets = to, certs.secrets
 	h.proxy = &httputil.ReverseProxy{
 		Transport: to, Rewrite: rewriteRequest, ModifyResponse: rewriteAnswer, ErrorHandler: h.answerError, BufferPool: &buffers{},
 		ErrorLog: slog.NewLogLogger(h.log.Handler(), slog.LevelDebug),
@@ -55,11 +60,16 @@ func (b *buffers) Put(one []byte) { b.pool.Put((*buffer)(one)) }
 
 // serveRequest answers a request that has come to a port.
 func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *servedPort) {
-	c := &call{visit: newVisit(r, port.Number), targets: port.targets}
+	visit, known := port.proxies.FindClient(newVisit(r, port.Number))
+	c := &call{visit: visit, targets: port.targets}
 	if h.accessLog != nil {
 		rec := &recorder{ResponseWriter: w}
 		w = rec
 		defer h.logRequest(rec, r, c, time.Now())
+	}
+	if !known {
+		refuseRequest(w, r, "X-Forwarded-For has something else than addresses", http.StatusBadRequest)
+		return
 	}
 	if c.table = findTable(w, r, port.Port, c.visit.Host); c.table == nil {
 		return
@@ -68,16 +78,27 @@ func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *ser
 		refuseRequest(w, r, "no Ingress or route leads "+c.visit.Host+r.URL.Path+" anywhere", http.StatusNotFound)
 		return
 	}
+	if fault := port.proxies.Fault; fault != "" && c.Options.Access.ListsAddresses() {
+		refuseRequest(w, r, "the Ingress lets nobody in: "+fault, http.StatusServiceUnavailable)
+		return
+	}
 	h.serveRule(w, r, c)
 }
 
 func newVisit(r *http.Request, port int) route.Visit {
-	from, _ := netip.ParseAddrPort(r.RemoteAddr) // the server has written it
-	v := route.Visit{Request: r, Client: from.Addr().Unmap().WithZone(""), Scheme: "http", Host: nameHost(r.Host), Port: port}
+	v := route.Visit{Request: r, Client: readAddress(r.RemoteAddr), Scheme: "http", Host: nameHost(r.Host), Port: port}
 	if r.TLS != nil {
 		v.Scheme = "https"
+	} else if p, ok := r.Context().Value(connKey{}).(*proxied); ok && p.to.Port() == ingressclass.HTTPSPort { // the proxy has ended TLS
+		v.Scheme, v.Port = "https", ingressclass.HTTPSPort
 	}
 	return v
+}
+
+// readAddress returns the address of a connection's end, as ranges have it.
+func readAddress(hostPort string) netip.Addr {
+	at, _ := netip.ParseAddrPort(hostPort) // package net has written it
+	return at.Addr().Unmap().WithZone("")
 }
 
 // serveRule answers a request as its rule says. Redirects come before guards, as in nginx.
@@ -92,9 +113,11 @@ func (h *handler) serveRule(w http.ResponseWriter, r *http.Request, c *call) {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
-	if !h.door.letIn(w, r, c) {
+	leave, ok := h.admit(w, r, c)
+	if !ok {
 		return
 	}
+	defer leave()
 	clear(w.Header()) // those of CORS were for a refusal
 	if answerWithoutPod(w, r, c) {
 		return

@@ -110,7 +110,8 @@ func (s *server) changeObjects(changes []feed.Change[feed.Key, json.RawMessage])
 	s.objects = maps.Clone(s.objects)
 	var ingresses, others bool
 	for _, c := range changes {
-		ingresses, others = ingresses || c.Key.Kind == route.KindIngress, others || c.Key.Kind != route.KindIngress
+		ofIngresses := c.Key.Kind == route.KindIngress || c.Key.Kind == feed.KindIngressClass
+		ingresses, others = ingresses || ofIngresses, others || !ofIngresses
 		if c.Value == nil {
 			s.forgetObject(c.Key)
 			continue
@@ -135,6 +136,7 @@ func (s *server) forgetObject(key feed.Key) {
 	if key.Kind == feed.KindSecret {
 		s.reader.ForgetCertificate(key.NamespacedName)
 		s.certs.secrets.ForgetCertificate(key.NamespacedName)
+		s.handler.authorities.known.Delete(key.NamespacedName)
 	} else {
 		s.handler.metrics.forgetOwner(route.Owner{Kind: key.Kind, NamespacedName: key.NamespacedName})
 	}
@@ -142,9 +144,13 @@ func (s *server) forgetObject(key feed.Key) {
 
 func (s *server) translateIngresses() {
 	byClass := map[types.UID][]*networkingv1.Ingress{}
+	s.proxies = map[types.UID]route.Proxies{}
 	for key, obj := range s.objects {
-		if i, ok := obj.(*networkingv1.Ingress); ok {
-			byClass[key.Class] = append(byClass[key.Class], i)
+		switch obj := obj.(type) {
+		case *networkingv1.Ingress:
+			byClass[key.Class] = append(byClass[key.Class], obj)
+		case *networkingv1.IngressClass:
+			s.proxies[key.Class] = route.ReadProxies(obj)
 		}
 	}
 	s.tables = map[types.UID]*route.Table{}
@@ -177,5 +183,5 @@ func (s *server) findPort(key feed.PortKey) (*servedPort, error) {
 	if port == nil {
 		return nil, fmt.Errorf("port %d of %s: no object asks for it", key.Number, key.Owner)
 	}
-	return &servedPort{port, s.targets}, nil
+	return &servedPort{port, s.targets, s.proxies[key.Owner]}, nil
 }

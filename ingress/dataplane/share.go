@@ -19,7 +19,7 @@ const maxCounted = 500
 func listShownLoads(all targets) loads {
 	existing := loads{}
 	for key, t := range all {
-		if !t.endpoints.Load().Missing {
+		if key.Host == "" && !t.endpoints.Load().Missing {
 			existing[key.Service] = t.load
 		}
 	}

@@ -40,6 +40,7 @@ type servedPort struct {
 	*route.Port
 
 	targets targets
+	proxies route.Proxies
 }
 
 // openSocket serves a port on sockets of the daemon's, whose files it closes. Its goroutines are in
@@ -101,7 +102,7 @@ func (s *server) openStreams(ctx context.Context, files []*os.File, sock *socket
 		for {
 			conn, err := l.Accept()
 			if err == nil {
-				conns.Go(func() { serve(conn) })
+				conns.Go(func() { s.serveConn(ctx, conn, sock.port.Load(), serve) })
 			} else if errors.Is(err, net.ErrClosed) || sleep.For(ctx, acceptAgain) != nil {
 				return
 			}
@@ -124,6 +125,17 @@ func (s *server) openStreams(ctx context.Context, files []*os.File, sock *socket
 		})
 	}
 	return nil
+}
+
+// serveConn has a connection served once its client is known.
+func (s *server) serveConn(ctx context.Context, conn net.Conn, port *servedPort, serve func(net.Conn)) {
+	client, err := acceptProxy(ctx, conn, &port.proxies)
+	if err != nil {
+		s.log.DebugContext(ctx, "connection of a proxy failed", "proxy", conn.RemoteAddr(), "err", err)
+		_ = conn.Close() // nothing is lost
+		return
+	}
+	serve(client)
 }
 
 // connKey has a request's connection in its context.

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"sync/atomic"
 
 	"skein.dev/skein/api/duplex"
 	"skein.dev/skein/ingress/route"
@@ -26,6 +27,8 @@ type greeting struct {
 	kept     []byte
 	mute     bool // Write drops the alert with which our own handshake ends
 	replays  bool // Read returns what is kept first
+	asked    bool // for a certificate, by Ingresses
+	verified atomic.Pointer[verification]
 }
 
 // Read implements net.Conn.
@@ -94,5 +97,6 @@ func (s *server) chooseTLS(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if len(l.Certificates) == 0 {
 		c.Certificates = []tls.Certificate{*s.certs.presentCertificate(l.Table, g.host)}
 	}
+	s.handler.askForCertificate(c, g)
 	return c, nil
 }

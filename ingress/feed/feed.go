@@ -35,6 +35,12 @@ type BackendKey struct {
 	Service types.NamespacedName
 	Port    networkingv1.ServiceBackendPort
 	Network string // "tcp" or "udp"
+	Host    string `json:",omitempty"` // as route.Backend has it
+}
+
+// NewBackendKey returns the key of a backend.
+func NewBackendKey(b *route.Backend, network string) BackendKey {
+	return BackendKey{Service: b.Service, Port: b.Port, Network: network, Host: b.Host}
 }
 
 // Endpoints are where a backend is.

@@ -22,10 +22,11 @@ import (
 
 // The kinds that rules refer to.
 const (
-	KindService   = "Service"
-	KindSecret    = "Secret"
-	KindConfigMap = "ConfigMap"
-	KindNamespace = "Namespace"
+	KindService      = "Service"
+	KindSecret       = "Secret"
+	KindConfigMap    = "ConfigMap"
+	KindNamespace    = "Namespace"
+	KindIngressClass = "IngressClass"
 )
 
 // Key names an object.
@@ -33,7 +34,7 @@ type Key struct {
 	Kind string
 	types.NamespacedName
 
-	// Class is the IngressClass at whose own addresses an Ingress is served; empty: there is none.
+	// Class is the IngressClass at whose own addresses an Ingress is served, or for whose ports a class names the proxies; empty: there is none.
 	Class types.UID `json:",omitempty"`
 }
 
@@ -60,7 +61,7 @@ func encodeObject(obj gateway.Object) (json.RawMessage, error) {
 
 // DecodeObject reads an object of an [Order].
 func DecodeObject(kind string, text json.RawMessage) (gateway.Object, error) {
-	others := []gateway.Object{&networkingv1.Ingress{}, &corev1.Service{}, &corev1.Secret{}, &corev1.ConfigMap{}, &corev1.Namespace{}}
+	others := []gateway.Object{&networkingv1.Ingress{}, &networkingv1.IngressClass{}, &corev1.Service{}, &corev1.Secret{}, &corev1.ConfigMap{}, &corev1.Namespace{}}
 	for _, obj := range slices.AppendSeq(others, maps.Values(gateway.Kinds())) {
 		if NewKey(obj).Kind == kind {
 			return obj, json.Unmarshal(text, obj)

@@ -24,6 +24,13 @@ type Access struct {
 	UsersAreKeys bool
 	// Realm is shown to who is asked for a password.
 	Realm string
+	// Server is asked about each request; may be nil.
+	Server *AuthServer
+	// Certificate says which one clients must show; may be nil.
+	Certificate *ClientCheck
+	Limits      Limits
+
+	satisfyAny bool // a client needs an allowed address or a login, not both
 }
 
 // fault is why an annotation closes an Ingress.
@@ -32,17 +39,16 @@ type fault struct{ key, why string }
 // readAccess reads the annotations by which an Ingress keeps clients out. What is not carried out or cannot be
 // read keeps out everybody, unless its owner has said that it is to be served without.
 func readAccess(i *networkingv1.Ingress) (a Access, closing []fault) {
-	closing = slices.Concat(a.readAddresses(i), a.readUsers(i))
-	if text, has := i.Annotations[annotationPrefix+"force-ssl-redirect"]; has && !isUnderstood("force-ssl-redirect", text) {
-		closing = append(closing, fault{annotationPrefix + "force-ssl-redirect", "is neither true nor false"})
-	}
-	forcesHTTPS := readFlag(i, "force-ssl-redirect", false)
+	g, waived := &guardReader{ingress: i}, listWaived(i)
+	a.Server, a.Certificate, a.Limits = g.readAuthServer(), g.readClientCheck(waived), g.readLimits()
+	a.satisfyAny = readText(i, "satisfy") == "any"
+	forcesHTTPS := g.readFlag("force-ssl-redirect")
+	closing = slices.Concat(a.readAddresses(i), a.readUsers(i), g.faults)
 	for _, key := range listForeign(i) {
 		if restrictsAccess(key, i.Annotations[key], forcesHTTPS) {
 			closing = append(closing, fault{key, "is not carried out here"})
 		}
 	}
-	waived := listWaived(i)
 	if closing = slices.DeleteFunc(closing, func(f fault) bool { return waived[f.key] }); len(closing) > 0 {
 		a.Closed = "annotation " + closing[0].key + " " + closing[0].why
 	}
@@ -85,10 +91,7 @@ func (a *Access) readUsers(i *networkingv1.Ingress) []fault {
 	form, hasForm := get("auth-secret-type")
 	realm, _ := get("auth-realm")
 	a.Realm, a.UsersAreKeys = cmp.Or(realm, "Authentication Required"), form == "auth-map"
-	namespace, name, both := strings.Cut(secret, "/")
-	if !both {
-		namespace, name = i.Namespace, secret
-	}
+	users := nameSecret(i, secret)
 	switch {
 	case !hasKind && !hasSecret:
 		return nil
@@ -96,12 +99,12 @@ func (a *Access) readUsers(i *networkingv1.Ingress) []fault {
 		return []fault{{annotationPrefix + "auth-secret", "needs auth-type"}}
 	case kind != "basic":
 		return []fault{{annotationPrefix + "auth-type", "is not basic"}}
-	case name == "":
+	case users.Name == "":
 		return []fault{{annotationPrefix + "auth-type", "needs auth-secret"}}
-	case namespace != i.Namespace: // it is not even named: the data plane would get it
+	case users.Namespace != i.Namespace: // it is not even named: the data plane would get it
 		return []fault{{annotationPrefix + "auth-secret", "is in another namespace"}}
 	}
-	a.Users = types.NamespacedName{Namespace: namespace, Name: name}
+	a.Users = users
 	if hasForm && form != "auth-file" && form != "auth-map" {
 		return []fault{{annotationPrefix + "auth-secret-type", "is neither auth-file nor auth-map"}}
 	}
@@ -127,12 +130,27 @@ func readRanges(text string) (out []netip.Prefix, err error) {
 }
 
 // isOpen reports whether everybody may send requests.
-func (a Access) isOpen() bool {
-	return a.Closed == "" && len(a.Allowed)+len(a.Denied) == 0 && a.Users.Name == ""
+func (a *Access) isOpen() bool {
+	return a.Closed == "" && !a.ListsAddresses() && !a.hasLogin() && a.Certificate == nil && !a.Limits.isSet()
 }
 
-// LetsIn reports whether requests may come from an address.
-func (a Access) LetsIn(from netip.Addr) bool {
-	has := func(p netip.Prefix) bool { return p.Contains(from) }
-	return !slices.ContainsFunc(a.Denied, has) && (len(a.Allowed) == 0 || slices.ContainsFunc(a.Allowed, has))
+func (a *Access) hasLogin() bool { return a.Users.Name != "" || a.Server != nil }
+
+// ListsAddresses reports whether the address of a client decides if it comes in.
+func (a *Access) ListsAddresses() bool { return len(a.Allowed)+len(a.Denied) > 0 }
+
+// JudgeAddress reports whether a client is refused for its address, and else whether it must log in.
+func (a *Access) JudgeAddress(from netip.Addr) (refused, needsLogin bool) {
+	allowed := contains(a.Allowed, from)
+	switch {
+	case contains(a.Denied, from):
+		return true, false
+	case a.satisfyAny && a.hasLogin():
+		return false, !allowed
+	}
+	return len(a.Allowed) > 0 && !allowed, a.hasLogin()
+}
+
+func contains(ranges []netip.Prefix, a netip.Addr) bool {
+	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(a) })
 }

@@ -69,7 +69,7 @@ func TestACanaryTakesItsShareAndOpensNoDoor(t *testing.T) {
 				got++
 			}
 		}
-		if got != c.want || rule.Options.Access.Closed == "" {
+		if got != c.want || rule.Options.Access.Server == nil {
 			t.Errorf("with %v the canary gets %d of 100, want %d; access %+v", c.header, got, c.want, rule.Options.Access)
 		}
 	}

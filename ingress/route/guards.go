@@ -37,10 +37,12 @@ func restrictsAccess(key, value string, forcesHTTPS bool) bool {
 	has := func(words ...string) bool {
 		return slices.ContainsFunc(words, func(w string) bool { return strings.Contains(name, w) })
 	}
-	on, isBool := readBool(value)
-	off := isBool && !on || strings.EqualFold(value, "off") || strings.EqualFold(value, "none")
+	on, _ := readBool(value)
+	off := isOff(value)
 	switch {
 	case strings.HasPrefix(name, "limit") || has("ratelimit"): // their lists of addresses say who is exempt
+		return false
+	case domain+"/" == annotationPrefix && has("authcache", "authkeepalive"): // the server is asked each time
 		return false
 	case has("whitelist", "allowlist", "blacklist", "blocklist", "denylist", "sourcerange", "cidrs", "securitygroups"):
 		return true
@@ -67,6 +69,11 @@ func restrictsAccess(key, value string, forcesHTTPS bool) bool {
 	) && !has("cors", "buffer", "loadbalanc", "lbpolicy", "sslpolicy", "trafficpolicy"))
 }
 
+func isOff(value string) bool {
+	on, isBool := readBool(value)
+	return isBool && !on || strings.EqualFold(value, "off") || strings.EqualFold(value, "none")
+}
+
 func splitList(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(", \t\r\n", r) })
 }
@@ -83,6 +90,8 @@ func isHarmlessSnippet(text string) bool {
 		case token[0] == '#':
 		case token == ";" || token == "{" || token == "}":
 			first = true
+		case strings.Contains(token, "ssl_client_"), strings.Contains(token, "remote_user"): // the client could send that header itself
+			return false
 		case !first:
 		case isHarmlessDirective(token), token == "return" && n+1 < len(tokens) && (tokens[n+1] == "204" || tokens[n+1] == "301"):
 			first = false

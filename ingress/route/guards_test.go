@@ -26,7 +26,11 @@ func findOptions(i *networkingv1.Ingress) route.Options {
 func TestAGuardThatIsNotCarriedOutClosesTheIngressUntilItsOwnerSaysOtherwise(t *testing.T) {
 	t.Parallel()
 	for _, annotations := range []string{
-		"~auth-url=http://sso", "~auth-url=", "~auth-tls-secret=ns/ca", "~auth-tls-verify-client=on", "~enable-global-auth=true",
+		"~auth-url=sso/check", "~auth-url=", "~auth-url=http://$http_x_server/", "~auth-url=http://$host.sso/", "~auth-url=http://ann@sso", "~auth-url=http://sso:0", "~auth-url=http://sso/$what",
+		"~auth-signin=https://sso", "~auth-signin=https://$what|~auth-url=http://sso", "~auth-method=get|~auth-url=http://sso", "~auth-response-headers=a:b|~auth-url=http://sso",
+		"~auth-snippet=return 200;|~auth-url=http://sso", "~auth-proxy-set-headers=map|~auth-url=http://sso", "~enable-global-auth=true",
+		"~auth-tls-secret=other/ca", "~auth-tls-secret=", "~auth-tls-verify-client=on", "~auth-tls-verify-client=yes|~auth-tls-secret=ca", "~auth-tls-match-cn=CN=(|~auth-tls-secret=ca",
+		"~configuration-snippet=proxy_set_header Who $ssl_client_s_dn;", "~limit-rps=", "~limit-rpm=-1", "~limit-connections=1.5", "~limit-whitelist=all",
 		"~whitelist-source-range= , ", "~allowlist-source-range=", "~denylist-source-range=<no value>",
 		"~auth-secret=users", "~auth-type=", "~auth-type=digest|~auth-secret=users", "~auth-type=basic|~auth-secret=ns/",
 		"~auth-secret-type=map|~auth-type=basic|~auth-secret=users", "~force-ssl-redirect=yes",
@@ -59,7 +63,8 @@ func TestAGuardThatIsNotCarriedOutClosesTheIngressUntilItsOwnerSaysOtherwise(t *
 func TestWhatKeepsNobodyOutIsOnlyNamed(t *testing.T) {
 	t.Parallel()
 	for annotations, named := range map[string]int{
-		"~limit-rps=5|~limit-whitelist=10.0.0.0/8": 2, "~enable-modsecurity=false": 1, "~enable-global-auth=false": 1, "~proxy-ssl-verify=off": 1, "~server-snippet=": 1,
+		"~limit-rate=5|~limit-whitelist=10.0.0.0/8": 1, "~auth-url=http://sso|~auth-cache-key=$http_cookie|~auth-keepalive=5": 2,
+		"~enable-modsecurity=false": 1, "~enable-global-auth=false": 1, "~proxy-ssl-verify=off": 1, "~server-snippet=": 1,
 		"~configuration-snippet=# deny all;\nmore_set_headers \"X-Frame-Options: deny; a\";\nif ($a) { add_header B ${b}; return 204; }": 1,
 		"~proxy-body-size=1Mi": 1, "~proxy-read-timeout=1s": 1, "~canary-weight=100%": 1, "~backend-protocol=FCGI": 1, "~enable-cors=yes": 1,
 		"traefik.ingress.kubernetes.io/router.entrypoints=web, websecure":                                                                1,
@@ -80,6 +85,18 @@ func TestServingWithoutAnAnnotationLiftsNoGuardThatIsCarriedOut(t *testing.T) {
 	a := findOptions(annotate("~whitelist-source-range=10.0.0.0/8|~auth-url=x|mesh.skein.dev/serve-without=~auth-url,~whitelist-source-range")).Access
 	if a.Closed != "" || len(a.Allowed) != 1 {
 		t.Errorf("got %+v", a)
+	}
+}
+
+func TestAnAuthURLBorrowsNoVisitorsRightsForAnotherNamespace(t *testing.T) {
+	t.Parallel()
+	for annotation, allowed := range map[string]bool{"~limit-rps=1": true, "~allowlist-source-range=10.0.0.0/8": false, "~auth-tls-secret=ca": false} {
+		theirs := annotate(annotation)
+		theirs.Namespace, theirs.Spec.Rules[0].Host = "other", "b.example"
+		table := route.NewTable([]*networkingv1.Ingress{annotate("~auth-url=https://b.example/"), theirs})
+		if got := table.FindAuthRule(table.Find("a.example", get("/")), "b.example", get("/")) != nil; got != allowed {
+			t.Errorf("an Ingress with %s is asked: %t", annotation, got)
+		}
 	}
 }
 

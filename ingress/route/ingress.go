@@ -23,7 +23,7 @@ func CompareAge[T metav1.Object](a, b T) int {
 func NewTable(all []*networkingv1.Ingress) *Table {
 	t := &Table{
 		byHost: map[string][]*Rule{}, certificates: map[string]types.NamespacedName{}, secrets: map[string][]types.NamespacedName{},
-		loneCanaries: map[types.NamespacedName][]string{},
+		loneCanaries: map[types.NamespacedName][]string{}, clientChecks: map[string]*hostChecks{},
 	}
 	sorted := slices.SortedFunc(slices.Values(all), CompareAge)
 	ordinary := slices.DeleteFunc(slices.Clone(sorted), func(i *networkingv1.Ingress) bool { return readCanary(i) != nil })
@@ -37,6 +37,7 @@ func NewTable(all []*networkingv1.Ingress) *Table {
 			t.addCanary(i, c)
 		}
 	}
+	t.spreadClientChecks()
 	t.Sort(compareRules)
 	return t
 }
@@ -51,9 +52,9 @@ func (t *Table) addRules(i *networkingv1.Ingress, regex regexHosts) {
 		r := &Rule{
 			Owner:    Owner{KindIngress, types.NamespacedName{Namespace: i.Namespace, Name: i.Name}, i.UID},
 			Backends: []Backend{{Service: types.NamespacedName{Namespace: i.Namespace, Name: b.Service.Name}, Port: b.Service.Port, Weight: 1, Filters: filters}},
-			Match:    Match{Path: path}, Options: options.forPath(i, path), fallback: fallback,
+			Match:    Match{Path: path}, Options: options.forPath(i, path), host: strings.ToLower(host), fallback: fallback,
 		}
-		t.Add(strings.ToLower(host), r)
+		t.Add(r.host, r)
 		if fallback && t.fallback == nil {
 			t.fallback = r
 		}
@@ -73,6 +74,7 @@ func (t *Table) addRules(i *networkingv1.Ingress, regex regexHosts) {
 	}
 	for _, host := range listHosts(i) {
 		add(host, i.Spec.DefaultBackend, Path{}, true)
+		t.addClientCheck(host, i.Namespace, options.Access.Certificate)
 	}
 }
 

@@ -60,7 +60,9 @@ const annotationPrefix = "nginx.ingress.kubernetes.io/"
 // knownAnnotations are carried out. The bodies of requests and answers are passed on as they
 // come, so what asks for that, or sets the size of buffers, is too.
 func knownAnnotations() []string {
-	return []string{
+	return slices.Concat(listAuthAnnotations(), listClientCheckAnnotations(), []string{
+		"auth-url", "auth-tls-secret", "satisfy",
+		"limit-rps", "limit-rpm", "limit-connections", "limit-burst-multiplier", "limit-whitelist", "limit-allowlist",
 		"proxy-body-size", "ssl-redirect", "force-ssl-redirect", "backend-protocol", "use-regex", "rewrite-target", "x-forwarded-prefix", "preserve-trailing-slash",
 		"proxy-connect-timeout", "proxy-send-timeout", "proxy-read-timeout",
 		"whitelist-source-range", "allowlist-source-range", "denylist-source-range", "auth-type", "auth-secret", "auth-secret-type", "auth-realm",
@@ -70,7 +72,7 @@ func knownAnnotations() []string {
 		"permanent-redirect", "permanent-redirect-code", "temporal-redirect", "temporal-redirect-code", "app-root", "upstream-vhost",
 		"canary", "canary-weight", "canary-weight-total", "canary-by-header", "canary-by-header-value", "canary-by-header-pattern", "canary-by-cookie",
 		"enable-access-log", "proxy-buffering", "proxy-request-buffering", "proxy-buffer-size", "proxy-buffers-number",
-	}
+	})
 }
 
 // ListUnknown returns the annotations of known controllers that have no effect here, sorted: by their name, or by a
@@ -173,9 +175,6 @@ func readOptions(i *networkingv1.Ingress) Options {
 	return o
 }
 
-// challengePath is where an authority of ACME asks for the proof that a host is one's own, without TLS or a login.
-const challengePath = "/.well-known/acme-challenge"
-
 // forPath returns the options of an Ingress for one of its paths.
 func (o Options) forPath(i *networkingv1.Ingress, path Path) Options {
 	if o.rewrite = readRewrite(i, path.written); o.rewrite != "" {
@@ -187,9 +186,9 @@ func (o Options) forPath(i *networkingv1.Ingress, path Path) Options {
 			c.Path = cmp.Or(path.Text, "/")
 		}
 	}
-	if strings.HasPrefix(path.written, challengePath) { // ingress-nginx's no-auth-locations and no-tls-redirect-locations
+	if path.isForChallenge() { // ingress-nginx's no-auth-locations and no-tls-redirect-locations
 		o.ForceHTTPS, o.PreferHTTPS = false, false
-		o.Access = Access{Closed: o.Access.Closed, Allowed: o.Access.Allowed, Denied: o.Access.Denied}
+		o.Access = Access{Closed: o.Access.Closed, Allowed: o.Access.Allowed, Denied: o.Access.Denied, Limits: o.Access.Limits}
 	}
 	return o
 }

@@ -58,6 +58,12 @@ func (m Path) matches(path string) bool {
 	return rest == "" || !m.Exact && (m.partial || rest[0] == '/' || m.Text == "")
 }
 
+// isForChallenge reports whether an authority of ACME asks here for the proof that a host is one's own. It
+// comes without TLS and without a login.
+func (m Path) isForChallenge() bool {
+	return strings.HasPrefix(m.written, "/.well-known/acme-challenge")
+}
+
 // regexHosts has the hosts whose paths are regular expressions, each with the namespaces that ask for that.
 type regexHosts map[string]map[string]bool
 

@@ -27,6 +27,7 @@ type Rule struct {
 	Backends []Backend
 	Options  Options
 
+	host     string  // as an Ingress has it
 	fallback bool    // the default backend of an Ingress: after all others
 	canary   *canary // nil: only weights choose between the backends
 }
@@ -35,6 +36,9 @@ type Rule struct {
 type Backend struct {
 	// Service is empty if there is none that may be used: requests that Filters do not answer fail.
 	Service types.NamespacedName
+	// Host is set for the server of an auth-url, which is like a Service of type ExternalName with that name. Service
+	// then has only the namespace.
+	Host    string
 	Port    networkingv1.ServiceBackendPort
 	Weight  int
 	Filters Filters

@@ -23,6 +23,7 @@ type Table struct {
 	certificates map[string]types.NamespacedName   // by host, which may have a wildcard: the Secret listed for it
 	secrets      map[string][]types.NamespacedName // by host: those with certificates of its Ingresses
 	fallback     *Rule                             // the oldest default backend, for what no other rule matches
+	clientChecks map[string]*hostChecks            // by host
 	loneCanaries map[types.NamespacedName][]string // by Ingress: the paths that no other one has
 }
 
@@ -90,7 +91,7 @@ func (t *Table) ListCertificates(host string) (out []types.NamespacedName) {
 	return out
 }
 
-// ListBackends yields the backends that have a Service, those of mirrors too. It may repeat some.
+// ListBackends yields the backends that have a Service, those of mirrors too, and the servers of auth-url. It may repeat some.
 func (t *Table) ListBackends() iter.Seq[*Backend] {
 	return func(yield func(*Backend) bool) {
 		seen := map[*Backend]bool{} // hosts share rules, and these their backends
@@ -100,6 +101,9 @@ func (t *Table) ListBackends() iter.Seq[*Backend] {
 					continue
 				}
 				seen[&r.Backends[0]] = true
+				if a := r.Options.Access.Server; a != nil && a.Backend.Host != "" && !yield(&a.Backend) {
+					return
+				}
 				for i := range r.Backends {
 					b := &r.Backends[i]
 					if b.Service.Name == "" {
@@ -114,7 +118,7 @@ func (t *Table) ListBackends() iter.Seq[*Backend] {
 	}
 }
 
-// ListSecrets returns all that its Ingresses name, for certificates and for users.
+// ListSecrets returns all that its Ingresses name, for certificates, users and the authorities of clients.
 func (t *Table) ListSecrets() map[types.NamespacedName]bool {
 	all := map[types.NamespacedName]bool{}
 	for _, name := range t.certificates {
@@ -129,6 +133,9 @@ func (t *Table) ListSecrets() map[types.NamespacedName]bool {
 		for _, r := range rules {
 			if name := r.Options.Access.Users; name.Name != "" {
 				all[name] = true
+			}
+			if c := r.Options.Access.Certificate; c != nil && c.Secret.Name != "" {
+				all[c.Secret] = true
 			}
 		}
 	}

@@ -168,11 +168,11 @@ func TestCertificatesAreFoundByHost(t *testing.T) {
 	}
 	i.Annotations["nginx.ingress.kubernetes.io/ssl-redirect"] = "false"
 	i.Annotations["nginx.ingress.kubernetes.io/proxy-body-size"] = "8m"
-	i.Annotations["nginx.ingress.kubernetes.io/limit-rps"] = "5"
+	i.Annotations["nginx.ingress.kubernetes.io/limit-rate"] = "5"
 	if r := route.NewTable([]*networkingv1.Ingress{i}).Find("a.example", get("/")); r.Options.PreferHTTPS || r.Options.MaxBody != 8<<20 {
 		t.Errorf("got %+v, want no redirect and 8 MiB", r.Options)
 	}
-	if got := route.ListUnknown(i); len(got) != 1 || got[0] != "nginx.ingress.kubernetes.io/limit-rps" {
+	if got := route.ListUnknown(i); len(got) != 1 || got[0] != "nginx.ingress.kubernetes.io/limit-rate" {
 		t.Errorf("without effect are %v", got)
 	}
 }

@@ -54,6 +54,10 @@ func isUnderstood(name, value string) bool {
 		return err == nil
 	case "backend-protocol":
 		return slices.Contains([]string{"HTTP", "HTTPS", "GRPC", "GRPCS", "AUTO_HTTP"}, strings.ToUpper(value))
+	case "auth-tls-error-page":
+		return isAbsolute(value)
+	case "satisfy":
+		return value == "any" || value == "all"
 	case "affinity":
 		return value == "cookie"
 	}

@@ -1,0 +1,145 @@
+package dataplane
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"skein.dev/skein/api/ingressclass"
+	"skein.dev/skein/ingress/route"
+)
+
+// authTimeout is how long the server of an auth-url may take, unless the Ingress has a proxy-read-timeout.
+const authTimeout = time.Minute
+
+var errNoAuthRule = errors.New("no Ingress of the same host serves it")
+
+// verdict is the answer of an auth-url. As an http.ResponseWriter it drops the body.
+type verdict struct {
+	status  int
+	header  http.Header // as it was when the status came
+	pending http.Header
+}
+
+// Header implements http.ResponseWriter.
+func (v *verdict) Header() http.Header { return v.pending }
+
+// WriteHeader implements http.ResponseWriter.
+func (v *verdict) WriteHeader(status int) {
+	if v.status == 0 && status >= http.StatusOK {
+		v.status, v.header = status, v.pending.Clone()
+	}
+}
+
+// Write implements http.ResponseWriter.
+func (*verdict) Write(p []byte) (int, error) { return len(p), nil }
+
+// checkWithServer reports whether the server of an auth-url lets a request in. If not it has been answered.
+func (h *handler) checkWithServer(w http.ResponseWriter, r *http.Request, c *call) bool {
+	a := c.Options.Access.Server
+	if r.Header.Get("X-Sent-From") == route.SentFrom { // it could go round for ever
+		refuseRequest(w, r, "the Ingress lets nobody in: an auth-url leads to an Ingress that has one", http.StatusInternalServerError)
+		return false
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), cmp.Or(c.Options.Timeout, authTimeout))
+	defer cancel()
+	v, err := h.askServer(ctx, c)
+	if err != nil {
+		h.log.DebugContext(ctx, "auth-url failed", "ingress", c.Owner.String(), "err", err)
+		refuseRequest(w, r, "the Ingress lets nobody in: its auth-url cannot be asked", http.StatusInternalServerError)
+		return false
+	}
+	if v.status/100 == 2 {
+		for _, name := range a.Passed {
+			c.vouch(name, v.header.Values(name)...)
+		}
+		c.cookies = v.header["Set-Cookie"]
+		return true
+	}
+	signIn := v.status == http.StatusUnauthorized && a.SignIn != ""
+	if signIn || a.AlwaysSetCookie {
+		w.Header()["Set-Cookie"] = v.header["Set-Cookie"]
+	}
+	switch {
+	case signIn:
+		w.Header().Set("Location", c.Expand(a.SignIn, c.visit))
+		w.WriteHeader(http.StatusFound)
+	case v.status == http.StatusUnauthorized, v.status == http.StatusForbidden:
+		w.Header()["Www-Authenticate"] = v.header["Www-Authenticate"]
+		refuseRequest(w, r, http.StatusText(v.status), v.status)
+	default:
+		refuseRequest(w, r, fmt.Sprintf("the Ingress lets nobody in: its auth-url answers with status %d", v.status), http.StatusInternalServerError)
+	}
+	return false
+}
+
+// askServer asks the server as a backend of type ExternalName would be. That may lead to no address of a
+// machine; so a host that these very Ingresses serve is asked by its rule, with the rights of the client.
+func (h *handler) askServer(ctx context.Context, c *call) (*verdict, error) {
+	a := c.Options.Access.Server
+	r := newAuthRequest(ctx, c)
+	v := route.Visit{Request: r, Client: c.visit.Client, Scheme: c.Expand(a.Scheme, c.visit), Host: cmp.Or(a.Backend.Host, c.visit.Host), Port: ingressclass.HTTPPort}
+	if v.Scheme == "https" {
+		v.Port = ingressclass.HTTPSPort
+	}
+	r.Host = cmp.Or(r.Header.Get("Host"), v.URLHost()) // an auth-snippet may have set it
+	inner := &call{Rule: c.table.FindAuthRule(c.Rule, v.Host, r), visit: v, table: c.table, targets: c.targets}
+	switch named := a.Backend.Host != ""; {
+	case !named && inner.Rule == nil:
+		return nil, errNoAuthRule
+	case !named, inner.Rule != nil && int(a.Backend.Port.Number) == v.Port &&
+		c.targets.findEndpoints(c.nameBackend(&a.Backend)).Outside && h.backends.daemon.leadsInside(ctx, v.Host): // else anybody could claim the name
+		answer := &verdict{pending: http.Header{}}
+		h.serveRule(answer, r, inner)
+		return answer, ctx.Err()
+	}
+	inner.Rule, inner.backend = &route.Rule{Owner: c.Owner, Options: route.Options{Protocol: strings.ToUpper(v.Scheme)}}, &a.Backend
+	r, end := inner.begin(r)
+	defer end()
+	resp, err := h.backends.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.ContentLength > 0 {
+		_, _ = io.CopyN(io.Discard, resp.Body, 8<<10) // so that the connection serves again
+	}
+	return &verdict{status: resp.StatusCode, header: resp.Header}, nil
+}
+
+// newAuthRequest returns the request for the server of an auth-url: the client's headers, and no body.
+func newAuthRequest(ctx context.Context, c *call) *http.Request {
+	a, from := c.Options.Access.Server, c.visit.Request
+	told := &call{Rule: c.Rule, vouched: c.vouched.Clone()}
+	for _, name := range []string{
+		"Connection", "Keep-Alive", "Proxy-Authorization", "Proxy-Connection", "Te", "Upgrade", "Http2-Settings", "Expect", "Content-Length", "Host",
+		"Access-Control-Request-Method", // the 204 for a preflight is no yes
+	} {
+		told.vouch(name)
+	}
+	told.vouch("User-Agent", from.UserAgent()) // else package http names itself
+	for _, f := range a.Headers {
+		if value := c.Expand(f.Value, c.visit); value != "" {
+			told.vouch(f.Name, value)
+		} else {
+			told.vouch(f.Name)
+		}
+	}
+	told.vouch("X-Sent-From", route.SentFrom)
+	r := &http.Request{Method: a.Method, URL: c.FindAuthTarget(c.visit), Header: from.Header.Clone(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, TLS: from.TLS}
+	told.replaceClaims(r.Header)
+	return r.WithContext(ctx)
+}
+
+// passCookies adds those of the auth-url's server to the pod's answer, as nginx's add_header does.
+func (c *call) passCookies(resp *http.Response) {
+	if len(c.cookies) > 0 && (c.Options.Access.Server.AlwaysSetCookie || slices.Contains([]int{200, 201, 204, 206, 301, 302, 303, 304, 307, 308}, resp.StatusCode)) {
+		resp.Header["Set-Cookie"] = append(resp.Header["Set-Cookie"], c.cookies...)
+	}
+}
