@@ -32,6 +32,7 @@ include mk/storage.mk
 include mk/dra.mk
 include mk/autoscaling.mk
 include mk/gateway.mk
+include mk/ingress.mk
 include mk/clusterset.mk
 include mk/versus.mk
 include mk/flannel.mk
@@ -88,7 +89,7 @@ chaos-load: build images ## pods and clients that take all CPU, disk and memory 
 	$(AS_BUILT) $(GO) run ./tests/chaos -load -peers 3 -minutes $(or $(MINUTES),30)
 
 # On two cores they take many hours; docs/conformance.md has the result of each.
-PARTS ?= test-vm docs-test oracle clients ecosystem gateway clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
+PARTS ?= test-vm docs-test oracle clients ecosystem gateway ingress-oracle clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
 	conformance-dra chaos chaos-load browser browser-large test-packages test-upgrade test-vagrant test-provisioning nightly-tests
 
 nightly: ## what is too long for CI: run it before a release; a part that fails stops no other [PARTS=...]
