@@ -25,9 +25,9 @@ type launch struct {
 
 	peer   daemon.Config
 	detach bool
-	// first says that the peer makes a new cluster: if it does not become Ready,
-	// nothing of it is left.
-	first bool
+	// found is set if the peer makes a new cluster: if it does not become Ready,
+	// nothing but this is left.
+	found *daemon.Found
 }
 
 func (l *launch) printStep(format string, args ...any) {
@@ -73,12 +73,15 @@ func (l *launch) run(ctx context.Context) error {
 	if err == nil {
 		err = l.waitReady(ctx, ended)
 	}
-	if err != nil && l.first {
+	if err != nil && l.found != nil {
 		l.printStep("removing what was made")
 		if slices.ContainsFunc(hint.Of(err), func(text string) bool { return strings.Contains(text, l.peer.DataDir) }) {
 			err = errors.New(err.Error()) // without the hint: the log that it names goes
 		}
-		return errors.Join(err, l.discardPeer(context.WithoutCancel(ctx), l.peer))
+		if stays := l.dismantlePeer(context.WithoutCancel(ctx), l.peer, false); stays != nil {
+			return errors.Join(err, stays)
+		}
+		return errors.Join(err, l.found.RemoveMade())
 	}
 	runsOn := errors.Is(err, errNotReady)
 	if l.detach && (err == nil || runsOn) {
@@ -120,7 +123,7 @@ func (l *launch) sayReady(after time.Duration) {
 		at = fmt.Sprintf("; others reach it at %s, port %d", now.Addresses[0], now.Port)
 	}
 	l.printStep("peer %s is Ready after %.1f s%s; kubeconfig: %s", l.peer.Name, after.Seconds(), at, l.peer.Kubeconfig)
-	if l.first && l.peer.Kubeconfig == daemon.DefaultConfig().Kubeconfig { // else it would not find the peer
+	if l.found != nil && l.peer.Kubeconfig == daemon.DefaultConfig().Kubeconfig { // else it would not find the peer
 		l.printStep("next: `skein token create` lets another machine in, and says how")
 	}
 }

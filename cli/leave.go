@@ -250,6 +250,9 @@ func (c Config) resetPeer(ctx context.Context, cfg daemon.Config, around *daemon
 	if err := c.dismantlePeer(ctx, cfg, how.now); err != nil {
 		return err
 	}
+	if err := daemon.RemoveState(cfg); err != nil {
+		return err
+	}
 	if err := daemon.RemoveData(cfg, !how.keepVolumes); err != nil {
 		return err
 	}
@@ -269,23 +272,12 @@ func refuseReset(around *daemon.Surroundings, why error) error {
 	return fmt.Errorf("nothing was removed: %w", hint.Append(why, "`skein reset --yes --force` removes it all the same"))
 }
 
-// dismantlePeer stops the peer and removes all of it but its data directory.
+// dismantlePeer stops the peer and removes all of it but its files.
 func (c Config) dismantlePeer(ctx context.Context, cfg daemon.Config, now bool) error {
 	if err := c.stopAll(ctx, cfg, now); err != nil {
 		return err
 	}
-	if err := daemon.Clean(ctx, cfg); err != nil {
-		return err
-	}
-	return daemon.RemoveState(cfg)
-}
-
-// discardPeer removes a peer that is of no use, and nothing that only a reset may remove.
-func (c Config) discardPeer(ctx context.Context, cfg daemon.Config) error {
-	if err := c.dismantlePeer(ctx, cfg, false); err != nil {
-		return err
-	}
-	return daemon.RemoveDataUnasked(cfg)
+	return daemon.Clean(ctx, cfg)
 }
 
 // makeRoom removes a peer that has left its mesh, or was removed from it, from dataDir,
@@ -300,5 +292,11 @@ func (c Config) makeRoom(ctx context.Context, dataDir string) error {
 		return err
 	}
 	c.stepPrinter()(fmt.Sprintf("removing what is left of the peer %s, which %s", old.Name, gone))
-	return c.discardPeer(ctx, old)
+	if err := c.dismantlePeer(ctx, old, false); err != nil {
+		return err
+	}
+	if err := daemon.RemoveState(old); err != nil {
+		return err
+	}
+	return daemon.RemoveDataUnasked(old)
 }

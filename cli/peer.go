@@ -102,10 +102,14 @@ func newUp(c Config) *cobra.Command {
 			if err := p.completeConfig(cmd.Context(), cmd.Flags()); err != nil {
 				return err
 			}
+			found, err := daemon.NoteFound(p.config)
+			if err != nil {
+				return err
+			}
 			if err := daemon.Create(cmd.Context(), p.config, time.Now()); err != nil {
 				return err
 			}
-			l := &launch{Config: c, peer: p.config, detach: p.detach, first: true}
+			l := &launch{Config: c, peer: p.config, detach: p.detach, found: found}
 			return l.run(cmd.Context())
 		},
 	}

@@ -52,6 +52,10 @@ func (c Config) restoreCluster(ctx context.Context, p *peerFlags, path string, k
 		return err
 	}
 	c.stepPrinter()(fmt.Sprintf("restoring the cluster of %s as it was at %s", escapeControls(strings.Join(b.Peers, ", ")), b.Created.Format(time.RFC3339)))
+	found, err := daemon.NoteFound(p.config)
+	if err != nil {
+		return err
+	}
 	if err := daemon.CreateFrom(ctx, p.config, (*daemon.Backup)(b), state, time.Now()); err != nil {
 		return err
 	}
@@ -62,6 +66,6 @@ func (c Config) restoreCluster(ctx context.Context, p *peerFlags, path string, k
 	if err != nil {
 		return err
 	}
-	l := &launch{Config: c, peer: made, detach: p.detach, first: true}
+	l := &launch{Config: c, peer: made, detach: p.detach, found: found}
 	return l.run(ctx)
 }

@@ -16,7 +16,6 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/kubelet/volume"
 	"skein.dev/skein/localdisk"
-	"skein.dev/skein/raftstore"
 )
 
 // The data and the state directory may hold other things, too: a user may name /srv or a whole
@@ -24,6 +23,9 @@ import (
 
 // registryDir has the operator's settings for each registry, in a folder with its name.
 const registryDir = "registry"
+
+// loginsFile in the kubelet's folder has the operator's logins to registries.
+const loginsFile = "config.json"
 
 // listRunDirs returns the folders of the data directory that only a peer which has run fills.
 func listRunDirs() []string {
@@ -96,13 +98,15 @@ func unmountOwn(c Config) error {
 }
 
 // RemoveState removes the kubeconfig of a peer that has ended, and its files in the state directory.
-func RemoveState(c Config) error {
+func RemoveState(c Config) error { return removeState(c, RemoveTree) }
+
+func removeState(c Config, remove func(path string) error) error {
 	if err := unix.Unlink(c.Kubeconfig); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove %s: %w", c.Kubeconfig, err)
 	}
 	state, err := c.listOwnState()
 	for _, e := range state {
-		err = errors.Join(err, RemoveTree(filepath.Join(c.StateDir, e.Name())))
+		err = errors.Join(err, remove(filepath.Join(c.StateDir, e.Name())))
 	}
 	if err != nil {
 		return fmt.Errorf("remove state of the peer: %w", err)
@@ -120,22 +124,6 @@ func removeIfEmpty(dir string) { _ = unix.Rmdir(dir) }
 // repeated: what is left is that of a peer which is gone, up to the last file.
 func RemoveData(c Config, withVolumes bool) error {
 	return removeData(c, withVolumes, RemoveTree)
-}
-
-// RemoveDataUnasked is [RemoveData] for a peer that has failed to start or makes way for a new one.
-// Nobody has asked for more: the volumes, the operator's settings and what was set aside stay.
-func RemoveDataUnasked(c Config) error {
-	return removeData(c, false, func(path string) error {
-		switch name := filepath.Base(path); {
-		case name == raftDir:
-			return raftstore.Discard(path)
-		case isOperatorsData(name):
-			removeIfEmpty(path)
-			return nil
-		default:
-			return RemoveTree(path)
-		}
-	})
 }
 
 func removeData(c Config, withVolumes bool, remove func(path string) error) error {
@@ -198,7 +186,9 @@ func checkNoCollision(dataDir string) error {
 	}
 	isFilled := func(name string) bool {
 		inside, _ := os.ReadDir(filepath.Join(dataDir, name)) // most are missing
-		return slices.ContainsFunc(inside, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
+		return slices.ContainsFunc(inside, func(e fs.DirEntry) bool {
+			return e.Name() != "lost+found" && (name != kubeletDir || e.Name() != loginsFile)
+		})
 	}
 	if _, err := os.Lstat(filepath.Join(dataDir, LogFile)); err == nil || isFilled(raftDir) {
 		return nil // a peer has run here, and the folders are that one's

@@ -38,10 +38,35 @@ func wantFilesLeft(t *testing.T, root string, want []string) {
 }
 
 func TestAPeerThatFailsToStartLeavesWhatItFound(t *testing.T) {
+	root := t.TempDir()
+	c := Config{DataDir: filepath.Join(root, "data"), StateDir: filepath.Join(root, "run"), Kubeconfig: filepath.Join(root, "kube", "config")}
+	mine := []string{"data/cni/bin/mine", "data/config.yaml", "data/kubelet/config.json", "data/wireguard.key", "kube/config", "run/tmp/mine"}
+	makeEmptyFiles(t, root, mine...)
+	found, err := NoteFound(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	makeEmptyFiles(t, root, "data/peer.json", "data/raft/log", "data/keys/secrets.json", "data/kubelet/pods/a/b", "data/cni/10.conflist", "run/tmp/a", "run/guard.json")
+	replaced := []string{c.Kubeconfig, ConfigPath(c.DataDir)}
+	for _, path := range replaced {
+		err = errors.Join(err, os.WriteFile(path, []byte("the peer's"), 0o600))
+	}
+	if err := errors.Join(err, found.RemoveMade()); err != nil {
+		t.Fatal(err)
+	}
+	wantFilesLeft(t, root, mine)
+	for _, path := range replaced {
+		if got, err := os.ReadFile(path); err != nil || len(got) > 0 {
+			t.Errorf("%s has %q, error %v", path, got, err)
+		}
+	}
+}
+
+func TestAPeerThatMakesWayLeavesWhatIsTheOperators(t *testing.T) {
 	c := Config{DataDir: t.TempDir()}
-	found := []string{"lost-123/keys/secrets.json", "raft/lost/log", "registry/docker.io/hosts.toml", "volumes/pvc-1/disk.img"}
+	found := []string{"kubelet/config.json", "lost-123/keys/secrets.json", "raft/lost/log", "registry/docker.io/hosts.toml", "volumes/pvc-1/disk.img"}
 	makeEmptyFiles(t, c.DataDir, found...)
-	makeEmptyFiles(t, c.DataDir, "peer.json", "raft/log", "keys/secrets.json", "containerd/meta.db")
+	makeEmptyFiles(t, c.DataDir, "peer.json", "raft/log", "keys/secrets.json", "containerd/meta.db", "kubelet/pods/a/b")
 	if err := RemoveDataUnasked(c); err != nil {
 		t.Fatal(err)
 	}
@@ -91,6 +116,7 @@ func TestANewPeerTakesNoFoldersOfOthersForItsOwn(t *testing.T) {
 		"/opt has cni":                  {files: []string{"notes.txt", "cni/bin/bridge"}, refused: true},
 		"/srv has a registry's images":  {files: []string{"notes.txt", "registry/docker/registry/v2/blob"}, refused: true},
 		"a registry's CA is put there":  {files: []string{"notes.txt", "registry/example.com:5443/ca.crt"}},
+		"logins are put there":          {files: []string{"notes.txt", "kubelet/config.json"}},
 		"a mirror is named":             {files: []string{"notes.txt", "registry/_default/hosts.toml"}},
 		"a peer has lost its store":     {files: []string{"notes.txt", "skein.log", "containerd/meta.db"}},
 		"an attempt has left a keyring": {files: []string{"notes.txt", "keys/ca-serving.pem"}},
