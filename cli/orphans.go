@@ -7,11 +7,12 @@ import (
 	"skein.dev/skein/api/status"
 )
 
-// printOrphans names the volumes on the peers' disks that the cluster does not know.
+// printOrphans names the volumes on the peers' disks that the cluster does not know, and the stores and keys
+// that were set aside there.
 func printOrphans(w io.Writer, all []status.Peer) {
 	for _, p := range all {
 		for _, c := range p.Conditions {
-			if c.Type == status.OrphanedVolumes && c.Status == "True" {
+			if (c.Type == status.OrphanedVolumes || c.Type == status.DataSetAside) && c.Status == "True" {
 				_, _ = fmt.Fprintf(w, "%s: %s\n", p.Name, c.Message)
 			}
 		}

@@ -8,15 +8,15 @@ import (
 	"skein.dev/skein/api/status"
 )
 
-func TestStatusNamesOrphanedVolumesAndStaysHealthy(t *testing.T) {
+func TestStatusNamesWhatIsKeptAndStaysHealthy(t *testing.T) {
 	now := time.Now()
 	m := &status.Mesh{Quorum: true, Answered: "a", Peers: []status.Peer{{
 		Name: "a", Health: "Alive", Raft: "leader", Answers: true, Ready: true,
-		Conditions: []status.Condition{{Type: status.OrphanedVolumes, Status: "True", Message: "kept: pvc-1"}},
+		Conditions: []status.Condition{{Type: status.OrphanedVolumes, Status: "True", Message: "kept: pvc-1"}, {Type: status.DataSetAside, Status: "True", Message: "raft/lost"}},
 	}}}
 	m.Diagnose(now)
 	text, healthy, err := statusView{}.renderStatus(m, now)
-	if err != nil || !healthy || !strings.Contains(string(text), "a: kept: pvc-1\n") {
+	if err != nil || !healthy || !strings.Contains(string(text), "a: kept: pvc-1\na: raft/lost\n") {
 		t.Errorf("healthy: %t, error %v, text:\n%s", healthy, err, text)
 	}
 }

@@ -291,7 +291,8 @@ func (n *node) nodeParts() []Part {
 	parts = append(parts,
 		Part{Name: "kubelet", Run: n.runKubelet, Restart: true},  // pods
 		Part{Name: "fencing", Run: n.fencing.Run, Restart: true}, // of those that must not run twice
-		haltPart(n.StateDir, n.kubelet),                          // stops the pods when the machine shuts down
+		setAsidePart(n),                 // on the Node: earlier stores and keys, until they are deleted
+		haltPart(n.StateDir, n.kubelet), // stops the pods when the machine shuts down
 	)
 	if n.recorder != nil {
 		parts = append(parts, Part{Name: "monitoring", Run: n.recorder.Run, Restart: true}) // after the parts that it scrapes

@@ -33,15 +33,20 @@ func orphansPart(n *node) Part {
 }
 
 func writeOrphans(ctx context.Context, n *node) error {
-	own, err := n.informers.Core().V1().Nodes().Lister().Get(n.Name)
-	if err != nil {
-		return fmt.Errorf("read own node: %w", err)
-	}
 	ids, err := n.provision.ListOrphans()
 	if err != nil {
 		return err
 	}
-	want := []corev1.NodeCondition{describeOrphans(ids, n.volumesPath(), time.Now())}
+	return writeOwnCondition(ctx, n, describeOrphans(ids, n.volumesPath(), time.Now()))
+}
+
+// writeOwnCondition has the peer's Node show a condition. One that is False is not added.
+func writeOwnCondition(ctx context.Context, n *node, c corev1.NodeCondition) error {
+	own, err := n.informers.Core().V1().Nodes().Lister().Get(n.Name)
+	if err != nil {
+		return fmt.Errorf("read own node: %w", err)
+	}
+	want := []corev1.NodeCondition{c}
 	if showsAlready(own.Status.Conditions, want) {
 		return nil
 	}
