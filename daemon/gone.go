@@ -18,6 +18,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
 )
 
@@ -155,14 +156,13 @@ const (
 func (n *node) endRemovedPeer(ctx context.Context) error {
 	f := &Farewell{Since: time.Now(), Removed: true}
 	if !n.APIOnly() {
-		// Those of a peer that others removed are killed at once: they may run twice.
-		if containers, err := findContainers(n.Config); err == nil && hasLeftByItself(n.DataDir) {
-			if err := containers.Stop(ctx); err != nil {
-				n.log.DebugContext(ctx, "not all containers have stopped in order", "err", err)
-			}
-			if ctx.Err() != nil { // `skein leave` has stopped the daemon, and goes on with them
-				return (&Farewell{Since: f.Since}).explainGone(n.record.Name)
-			}
+		left := hasLeftByItself(n.DataDir)
+		n.failures.reporterFor("membership")(fmt.Errorf("%w, so it stops its pods", errRemoved)) // for who has started it
+		if err := stopRemovedPods(ctx, n.Config); err != nil {
+			n.log.DebugContext(ctx, "not all containers have stopped in order", "err", err)
+		}
+		if left && ctx.Err() != nil { // `skein leave` has stopped the daemon, and goes on with them
+			return (&Farewell{Since: f.Since}).explainGone(n.record.Name)
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endWithin)
 		defer cancel()
@@ -174,6 +174,20 @@ func (n *node) endRemovedPeer(ctx context.Context) error {
 		n.log.WarnContext(ctx, "the next start has to ask again whether this is a peer", "err", err)
 	}
 	return f.explainGone(n.record.Name)
+}
+
+// stopRemovedPods gives the containers of a peer that is no member their grace periods. First the watchdog
+// is left with nobody to ask for the lease: it kills the pods that must not run twice when that runs out,
+// however long their grace periods are.
+func stopRemovedPods(ctx context.Context, c Config) error {
+	if err := (guard.LeasePeers{}).Save(c.StateDir); err != nil {
+		return err
+	}
+	containers, err := findContainers(c)
+	if err != nil {
+		return err
+	}
+	return containers.Stop(ctx)
 }
 
 // hasLeftByItself reports whether `skein leave` has taken the peer in dataDir out, or is at its last step.
