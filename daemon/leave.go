@@ -40,7 +40,7 @@ func (s *Surroundings) CanLeave() error {
 	case !s.There.Quorum:
 		return s.There.CheckQuorum()
 	}
-	return nil
+	return checkNoUpgrade(s.There)
 }
 
 // Leave takes the peer out of the mesh: its pods are ended and run elsewhere, its
@@ -229,6 +229,9 @@ func (l *leaving) drainAndResign(ctx context.Context) error {
 		if err := l.tryHelpers(ctx, l.drainNode); err != nil {
 			return err
 		}
+	}
+	if err := l.tryHelpers(ctx, func(ctx context.Context) error { return waitNoUpgrade(ctx, l.client, l.say) }); err != nil {
+		return err
 	}
 	l.say("giving up the vote of " + l.name)
 	if err := l.tryHelpers(ctx, func(ctx context.Context) error {

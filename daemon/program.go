@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	genericapirequest "k8s.io/apiserver/pkg/endpoints/request"
 
+	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
@@ -86,7 +87,9 @@ func (p *peer) runsInstalledProgram() bool {
 	return err == nil && same
 }
 
-func (p *peer) upgradeTurn() upgradeTurn { return upgradeTurn{p.store, p.record.Name} }
+func (p *peer) upgradeTurn() upgradeTurn {
+	return upgradeTurn{p.store, p.record.Name, func() []*v1alpha1.Peer { return p.membership.listPeers() }} // which may be made later
+}
 
 // programTester has the guard of that state directory try programs, when it is the peer's turn.
 type programTester struct {

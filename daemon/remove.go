@@ -41,6 +41,9 @@ func Remove(ctx context.Context, cfg *rest.Config, name string, force bool, say 
 	if err := m.CheckQuorum(); err != nil {
 		return err
 	}
+	if err := checkNoUpgrade(m); err != nil {
+		return err
+	}
 	if i := slices.IndexFunc(m.Witnesses, func(p status.Peer) bool { return p.Name == name }); i >= 0 {
 		return removeWitness(ctx, cfg, m, m.Witnesses[i], say)
 	}

@@ -71,6 +71,7 @@ func (s *statusServer) collectStatus(ctx context.Context) *status.Mesh {
 		},
 	}
 	m.Store.UsedBytes, m.Store.QuotaBytes = s.quota.Measure()
+	m.Upgrading = string(findTurnHolder(s.store.Local()))
 	links := s.links()
 	m.Name, m.Links = links.Name, links.Links
 	for _, a := range s.store.Assignments() {

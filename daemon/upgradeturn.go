@@ -7,8 +7,13 @@ import (
 	"fmt"
 	"time"
 
+	"k8s.io/client-go/kubernetes"
+
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/api/status"
 	"skein.dev/skein/api/store"
 )
 
@@ -20,6 +25,8 @@ const upgradeTurnKey = "/skein/upgrade-turn"
 type upgradeTurn struct {
 	store store.Store
 	self  member.Name
+	// listPeers returns the records as this replica has them.
+	listPeers func() []*v1alpha1.Peer
 }
 
 // turnRecord is the value of upgradeTurnKey.
@@ -33,11 +40,17 @@ type turnRecord struct {
 const turnGrace = 90 * time.Second
 
 // takeTurn gives this peer its turn for a trial that takes no longer than within. It fails while
-// another has it.
+// another has it, and while a full peer gives up its vote: the others may be just enough then.
 func (t upgradeTurn) takeTurn(ctx context.Context, within time.Duration) error {
 	now, err := t.store.Current(ctx)
 	if err != nil {
 		return fmt.Errorf("look whether another peer is upgraded: %w", err)
+	}
+	for _, p := range t.listPeers() {
+		if p.Spec.Leaving && p.Spec.Class != v1alpha1.Worker {
+			return hint.Add(fmt.Errorf("%s is being taken out of the mesh just now", p.Name),
+				"say it again when that has ended; if that machine is lost, `skein remove "+p.Name+"` ends it")
+		}
 	}
 	unchanged := store.Compare{Key: upgradeTurnKey}
 	if kv := now.Get(upgradeTurnKey); kv != nil {
@@ -76,6 +89,41 @@ func (t upgradeTurn) giveBack(ctx context.Context) error {
 		return fmt.Errorf("end turn for an upgrade: %w", err)
 	}
 	return nil
+}
+
+// findTurnHolder returns the peer that has the turn, "" if none has.
+func findTurnHolder(view store.View) member.Name {
+	if kv := view.Get(upgradeTurnKey); kv != nil {
+		if r := readTurn(kv); time.Now().Before(r.Until) {
+			return r.Peer
+		}
+	}
+	return ""
+}
+
+// checkNoUpgrade refuses to take a machine out of a mesh in which a peer restarts for an upgrade.
+func checkNoUpgrade(m *status.Mesh) error {
+	if m.Upgrading == "" {
+		return nil
+	}
+	return hint.Add(fmt.Errorf("the mesh is being upgraded: %s tries a new program", m.Upgrading),
+		"say this again when `skein upgrade` has ended; if that peer is lost, its turn ends within some minutes")
+}
+
+// waitNoUpgrade waits until no peer restarts for an upgrade. One may have begun while pods were ended.
+func waitNoUpgrade(ctx context.Context, client kubernetes.Interface, say func(string)) error {
+	for first := true; ; first = false {
+		m, err := meshStatus(ctx, client)
+		if err != nil || m.Upgrading == "" {
+			return err
+		}
+		if first {
+			say("waiting for " + m.Upgrading + ", which restarts for an upgrade")
+		}
+		if sleep.For(ctx, helpPause) != nil {
+			return checkNoUpgrade(m)
+		}
+	}
 }
 
 // readTurn returns the zero record for one that cannot be read: it holds up nobody.

@@ -5,12 +5,16 @@ import (
 	"testing"
 	"time"
 
+	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/status"
 	"skein.dev/skein/raftstore/storetest"
 )
 
 func TestPeersTryProgramsOneAtATimeWhoeverAsksThem(t *testing.T) {
 	s, ctx := storetest.New(t), t.Context()
-	one, other := upgradeTurn{s, "p1"}, upgradeTurn{s, "p2"}
+	third := newPeer("p3", v1alpha1.PeerSpec{Class: v1alpha1.Full})
+	peers := func() []*v1alpha1.Peer { return []*v1alpha1.Peer{third} }
+	one, other := upgradeTurn{s, "p1", peers}, upgradeTurn{s, "p2", peers}
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -29,5 +33,18 @@ func TestPeersTryProgramsOneAtATimeWhoeverAsksThem(t *testing.T) {
 	must(one.giveBack(ctx))
 	must(one.giveBack(ctx))
 	must(other.takeTurn(ctx, -time.Hour)) // it never came back
+	mayLeave := func() error {
+		there := &status.Mesh{Quorum: true, Upgrading: string(findTurnHolder(s.Local()))}
+		return (&Surroundings{Name: "p3", Others: []string{"p1", "p2"}, There: there}).CanLeave()
+	}
+	must(mayLeave())
+	third.Spec.Leaving = true
+	if err := one.takeTurn(ctx, time.Minute); err == nil || !strings.Contains(err.Error(), "p3 is being taken out") {
+		t.Errorf("a peer restarts while another gives up its vote: %v", err)
+	}
+	third.Spec.Leaving = false
 	must(one.takeTurn(ctx, time.Minute))
+	if err := mayLeave(); err == nil || !strings.Contains(err.Error(), "p1 tries a new program") {
+		t.Errorf("a peer may leave while another restarts: %v", err)
+	}
 }

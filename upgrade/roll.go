@@ -50,7 +50,7 @@ const (
 	Pending   Outcome = "pending"   // its turn has not come
 	// Interrupted is a peer that goes on, or back, by itself.
 	Interrupted Outcome = "interrupted"
-	// Absent is a peer that does not answer and was left out.
+	// Absent is a peer that was left out: it does not answer, or has left the mesh meanwhile.
 	Absent Outcome = "absent"
 )
 
@@ -89,6 +89,11 @@ func (r *Roll) Run(ctx context.Context, p Plan) ([]Result, error) {
 		out[i].To = b.Version
 	}
 	for i, s := range p.Steps {
+		if r.hasLeft(ctx, s.Peer) {
+			r.Say(s.Peer + ": is no peer any more, and is left out")
+			out[i].Outcome = Absent
+			continue
+		}
 		begun := time.Now()
 		r.Say(fmt.Sprintf("%s: restarts with %s", s.Peer, out[i].To))
 		if err := r.upgradePeer(ctx, s); err != nil {
@@ -106,6 +111,20 @@ func (r *Roll) Run(ctx context.Context, p Plan) ([]Result, error) {
 		}
 	}
 	return out, nil
+}
+
+// hasLeft reports whether a peer is known to have left the mesh, or to have been removed, since the plan was made.
+func (r *Roll) hasLeft(ctx context.Context, peer string) bool {
+	m, err := r.Mesh.Status(ctx)
+	if err != nil || !m.Quorum {
+		return false
+	}
+	i := slices.IndexFunc(m.Peers, func(p status.Peer) bool { return p.Name == peer })
+	if i >= 0 {
+		return m.Peers[i].Stranger
+	}
+	_, err = r.Mesh.State(ctx, peer) // who answered may have just restarted, and not know all peers yet
+	return err != nil
 }
 
 func (r *Roll) sendProgram(ctx context.Context, s Step) (*Build, error) {

@@ -48,6 +48,8 @@ type Mesh struct {
 	Links []Link `json:"links,omitempty"`
 	// Rotation says how far the replacement of the mesh's keys is while it is under way.
 	Rotation string `json:"rotation,omitempty"`
+	// Upgrading names the peer that restarts for `skein upgrade` at the moment.
+	Upgrading string `json:"upgrading,omitempty"`
 	// Store holds figures of the answering peer's log and replica.
 	Store Store `json:"store"`
 }
