@@ -18,6 +18,7 @@ import (
 	genericfilters "k8s.io/apiserver/pkg/server/filters"
 
 	"skein.dev/skein/api/role"
+	"skein.dev/skein/apiserver/admit"
 	"skein.dev/skein/apiserver/compress"
 	"skein.dev/skein/apiserver/fairness"
 	"skein.dev/skein/apiserver/oldversions"
@@ -46,6 +47,7 @@ func (s *Server) buildHandlerChain(api http.Handler, c *genericapiserver.Config)
 	h := withFence(s.fastPath.wrapHandler(s.serveOpenAPI(s.refuseCustomProtobuf(api, c.Serializer))))
 	h = s.checkPatchedQuantities(h, c.Serializer, c.MaxRequestBodyBytes)
 	h = compress.Lists(oldversions.Convert(h, s.objects, c.Serializer, c.MaxRequestBodyBytes))
+	h = admit.NoteMeshClients(h)
 	h = s.limitYAMLAliases(h, c.Serializer, c.MaxRequestBodyBytes)
 	h = genericapifilters.WithAuthorization(h, c.Authorization.Authorizer, c.Serializer)
 	h = s.withSelfAuthorizingHandlers(h)

@@ -102,6 +102,7 @@ func (p *apiPeer) login() {
 		p.Fatal(err)
 	}
 	cfg.QPS = -1
+	cfg.UserAgent = "skein/test" // some tests do the steps of the mesh's own commands
 	if p.client, err = kubernetes.NewForConfig(cfg); err != nil {
 		p.Fatal(err)
 	}

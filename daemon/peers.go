@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -25,6 +26,7 @@ func newPeerClient(cfg *rest.Config) (peerClient, error) {
 		return nil, fmt.Errorf("register %s: %w", v1alpha1.SchemeGroupVersion, err)
 	}
 	cfg = rest.CopyConfig(cfg)
+	cfg.UserAgent = cmp.Or(cfg.UserAgent, "skein/membership") // the API lets no other program change who a peer is
 	gv := v1alpha1.SchemeGroupVersion
 	cfg.GroupVersion, cfg.APIPath = &gv, "/apis"
 	cfg.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()

@@ -33,12 +33,12 @@ func (c Config) protectPeer(ctx context.Context, a admission.Attributes) error {
 	old, _ := a.GetOldObject().(*meshv1.Peer)
 	switch {
 	case p != nil && old != nil:
-		if !mayChangePeer(a, p, old) {
+		if !mayChangePeer(ctx, a, p, old) {
 			return newForbidden(a, "the mesh keeps this record itself: only spec.zone, labels and your own annotations may be edited; "+
 				"use `skein remove`, `skein leave`, `skein promote` or `skein demote`, or change the flags of the machine")
 		}
 		return c.keepLastFullPeer(ctx, a, p, old)
-	case p != nil && namesFieldManager(a):
+	case p != nil && !isMeshWrite(ctx, a):
 		return newForbidden(a, "a machine becomes a peer by `skein join`")
 	case old != nil && !old.Spec.Leaving:
 		return refuseMemberDeletion(a, old.Name)
@@ -70,14 +70,14 @@ func refuseMemberDeletion(a admission.Attributes, name string) error {
 
 // mayChangePeer reports whether an update is harmless, or one of the mesh itself. Steps that go
 // through another peer's API are known by their form, so that those of older versions pass, too.
-func mayChangePeer(a admission.Attributes, p, old *meshv1.Peer) bool {
+func mayChangePeer(ctx context.Context, a admission.Attributes, p, old *meshv1.Peer) bool {
 	isSameBut := func(take func(*meshv1.PeerSpec)) bool {
 		spec := old.Spec
 		take(&spec)
 		return equality.Semantic.DeepEqual(spec, p.Spec)
 	}
 	harmless := isSameBut(func(s *meshv1.PeerSpec) { s.Zone = p.Spec.Zone })
-	if namesFieldManager(a) {
+	if !isMeshWrite(ctx, a) {
 		return harmless && maps.Equal(selectMeshAnnotations(p), selectMeshAnnotations(old))
 	}
 	var before meshv1.PeerSpec
@@ -110,6 +110,11 @@ func (c Config) keepLastFullPeer(ctx context.Context, a admission.Attributes, p,
 		}
 	}
 	return newForbidden(a, "%s is the last full peer that stays, and holds the cluster's state: let another machine join first", p.Name)
+}
+
+// isMeshWrite reports whether a write is a step of the mesh itself, and not that of a user or a tool.
+func isMeshWrite(ctx context.Context, a admission.Attributes) bool {
+	return !namesFieldManager(a) && (isAPIServer(a) || isMeshClient(ctx))
 }
 
 // namesFieldManager reports whether a write names its field manager. kubectl, Helm, GitOps tools,

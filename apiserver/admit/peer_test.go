@@ -25,7 +25,7 @@ import (
 type testMesh struct {
 	*servertest.Server
 
-	admin, daemon dynamic.ResourceInterface // for Peers
+	admin, script, daemon dynamic.ResourceInterface // for Peers; admin is a command of the mesh
 }
 
 func startMesh(t *testing.T) testMesh {
@@ -34,7 +34,12 @@ func startMesh(t *testing.T) testMesh {
 	peersAs := func(cfg *rest.Config) dynamic.ResourceInterface {
 		return dynamic.NewForConfigOrDie(cfg).Resource(meshv1.SchemeGroupVersion.WithResource("peers"))
 	}
-	m := testMesh{s, peersAs(s.AdminConfig(t)), peersAs(s.ClientConfig(user.APIServerUser))}
+	adminWith := func(agent string) dynamic.ResourceInterface {
+		cfg := rest.CopyConfig(s.AdminConfig(t))
+		cfg.UserAgent = agent
+		return peersAs(cfg)
+	}
+	m := testMesh{s, adminWith("skein.next/v0.0.0 (linux/amd64)"), adminWith("OpenAPI-Generator/31.0.0/python"), peersAs(s.ClientConfig(user.APIServerUser))}
 	for name, class := range map[string]meshv1.Class{"a": meshv1.Full, "b": meshv1.Full, "w": meshv1.Worker} {
 		if _, err := m.daemon.Create(t.Context(), newPeerRecord(t, name, class), metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
@@ -122,6 +127,7 @@ func TestToolsCannotChangeWhoAPeerIs(t *testing.T) {
 			expectVerdict(t, who+" "+row.patch, err, map[bool]string{false: "the mesh keeps this record"}[may])
 		}
 		try("kubectl", m.admin, "kubectl-patch", row.byTool)
+		try("a client without a field manager", m.script, "", row.byTool)
 		try("the manifests directory", m.daemon, "skein-manifests", row.byTool)
 		try("a command of the mesh", m.admin, "", row.byAdmin)
 		try("the daemon", m.daemon, "", true)
@@ -135,6 +141,8 @@ func TestToolsCannotChangeWhoAPeerIs(t *testing.T) {
 	expectVerdict(t, "applied after its removal", err, "`skein join`")
 	_, err = m.admin.Create(t.Context(), newPeerRecord(t, "removed", meshv1.Full), metav1.CreateOptions{FieldManager: "kubectl-create"})
 	expectVerdict(t, "created after its removal", err, "`skein join`")
+	_, err = m.script.Create(t.Context(), newPeerRecord(t, "removed", meshv1.Full), metav1.CreateOptions{})
+	expectVerdict(t, "created without a field manager", err, "`skein join`")
 }
 
 func TestTheNodeOfAPeerThatIsReadyCannotBeDeleted(t *testing.T) {
