@@ -170,6 +170,7 @@ func controllerNames() [][]string {
 		{"volumeattributesclass-protection-controller"},
 		{"networkpolicy-selector-controller"},  // ours alone
 		{"ingress-status-controller"},          // likewise
+		{"external-ip-controller"},             // likewise
 		{"service-lb-controller", "service"},   // upstream: the cloud's
 		{"vertical-pod-autoscaler-controller"}, // upstream: programs of their own
 		{"cluster-autoscaler-controller"},      // likewise

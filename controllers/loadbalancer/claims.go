@@ -150,11 +150,14 @@ func (cl *claim) whyIngressesWin(c cluster) string {
 
 // chooseGrant returns what is to be on record of a claim that is settled.
 func (cl *claim) chooseGrant(now time.Time) portgrant.Grant {
-	switch ports := cl.svc.Spec.Ports; {
+	switch {
 	case len(cl.wanted) == 0:
 		return portgrant.Grant{}
-	case len(cl.won) > 0 && len(cl.held) < len(ports):
-		return portgrant.New(portgrant.OnMachines, now, ports)
+	case cl.winsNewPorts():
+		return portgrant.New(portgrant.OnMachines, now, cl.svc.Spec.Ports)
 	}
 	return portgrant.New(portgrant.OnMachines, cl.since, cl.held)
 }
+
+// winsNewPorts reports whether a claim that is settled gets ports that it did not hold.
+func (cl *claim) winsNewPorts() bool { return len(cl.won) > 0 && len(cl.held) < len(cl.svc.Spec.Ports) }

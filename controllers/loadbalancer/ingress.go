@@ -158,7 +158,7 @@ func (c *ingresses) writeStatus(ctx context.Context, key run.Key) (time.Duration
 	if slices.EqualFunc(want, i.Status.LoadBalancer.Ingress, func(a, b networkingv1.IngressLoadBalancerIngress) bool { return a.IP == b.IP }) {
 		return 0, nil
 	}
-	return 0, writeStatus(i.UID, map[string]any{"loadBalancer": map[string]any{"ingress": want}}, func(patch []byte) error {
+	return 0, writeStatus(metav1.Preconditions{UID: &i.UID}, map[string]any{"loadBalancer": map[string]any{"ingress": want}}, func(patch []byte) error {
 		_, err := c.kit.Client.NetworkingV1().Ingresses(key.Namespace).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: ingressManager}, "status")
 		return err
 	})

@@ -49,7 +49,7 @@ type Controller struct {
 	ingresses networkinglisters.IngressLister
 	classes   networkinglisters.IngressClassLister
 
-	assigning sync.Mutex // held from looking for a free address until it is written
+	assigning sync.Mutex // held from looking for a free address or port until it is written
 }
 
 // New takes its informers from kit. members knows which addresses workers have, and withPools says
@@ -188,16 +188,22 @@ func (c *Controller) updateStatus(ctx context.Context, svc *corev1.Service, want
 	if len(status) == 0 {
 		return nil
 	}
-	return writeStatus(svc.UID, status, func(patch []byte) error {
+	return c.patchStatus(ctx, svc, status)
+}
+
+// patchStatus changes the status of this very version of the service: what was decided for it may be wrong
+// for a later one, which causes the next reconcile.
+func (c *Controller) patchStatus(ctx context.Context, svc *corev1.Service, status map[string]any) error {
+	return writeStatus(metav1.Preconditions{UID: &svc.UID, ResourceVersion: &svc.ResourceVersion}, status, func(patch []byte) error {
 		_, err := c.kit.Client.CoreV1().Services(svc.Namespace).Patch(ctx, svc.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{FieldManager: manager}, "status")
 		return err
 	})
 }
 
-// writeStatus has send write a patch into the status of the object with that UID. One that was
+// writeStatus has send write a patch into the status of the object that meets the preconditions. One that was
 // deleted needs none.
-func writeStatus(uid types.UID, status map[string]any, send func(patch []byte) error) error {
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": uid}, "status": status})
+func writeStatus(of metav1.Preconditions, status map[string]any, send func(patch []byte) error) error {
+	patch, err := json.Marshal(map[string]any{"metadata": of, "status": status})
 	if err != nil {
 		return fmt.Errorf("encode addresses: %w", err)
 	}
@@ -207,28 +213,56 @@ func writeStatus(uid types.UID, status map[string]any, send func(patch []byte) e
 	return nil
 }
 
-// assignFromMachines gives the service the machines' addresses. Without one it records why.
+// assignFromMachines gives the service the machines' addresses. Without one it records why. The informer may
+// lack the last grants, so a new port is given by what the API has now, as an address of a pool is.
 func (c *Controller) assignFromMachines(ctx context.Context, svc *corev1.Service, pools []addresspool.Pool) error {
+	all, err := c.readCluster(svc, c.listServices(), pools)
+	if err != nil {
+		return err
+	}
+	settled := settleClaim(svc, all)
+	if settled.winsNewPorts() {
+		c.assigning.Lock()
+		defer c.assigning.Unlock()
+		now, err := c.kit.Client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return fmt.Errorf("list services: %w", err)
+		}
+		var balancers []*corev1.Service
+		for i := range now.Items {
+			if now.Items[i].Spec.Type == corev1.ServiceTypeLoadBalancer {
+				balancers = append(balancers, &now.Items[i])
+			}
+		}
+		if all, err = c.readCluster(svc, balancers, pools); err != nil {
+			return err
+		}
+		settled = settleClaim(svc, all)
+	}
+	want, why := chooseAddresses(settled, all)
+	c.reportMissing(svc, why)
+	return c.updateStatus(ctx, svc, want, settled.chooseGrant(time.Now()))
+}
+
+// readCluster returns what the claim of svc against these load balancers depends on.
+func (c *Controller) readCluster(svc *corev1.Service, balancers []*corev1.Service, pools []addresspool.Pool) (cluster, error) {
 	nodes, err := c.nodes.List(labels.Everything())
 	if err != nil {
-		return fmt.Errorf("list nodes: %w", err)
+		return cluster{}, fmt.Errorf("list nodes: %w", err)
 	}
 	all := cluster{
-		services: slices.DeleteFunc(c.listServices(), func(s *corev1.Service) bool { return usesPool(s, pools) }),
+		services: slices.DeleteFunc(balancers, func(s *corev1.Service) bool { return usesPool(s, pools) }),
 		nodes:    withProvenAddresses(nodes, c.members.Peers()), slices: map[*corev1.Service][]*discoveryv1.EndpointSlice{}, ingresses: c.listIngresses(),
 	}
-	for _, s := range append(slices.Clip(all.services), svc) { // the informer may have a newer one than svc
+	for _, s := range append(slices.Clip(all.services), svc) { // they may have a newer one than svc
 		if s.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal {
 			continue
 		}
 		if all.slices[s], err = component.Slices(c.slices, s.Namespace+"/"+s.Name); err != nil {
-			return err
+			return cluster{}, err
 		}
 	}
-	settled := settleClaim(svc, all)
-	want, why := chooseAddresses(settled, all)
-	c.reportMissing(svc, why)
-	return c.updateStatus(ctx, svc, want, settled.chooseGrant(time.Now()))
+	return all, nil
 }
 
 // reportMissing tells users why a service has no address; why is empty if it has one.
