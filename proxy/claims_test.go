@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/portgrant"
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/network/lb/lbtest"
 )
@@ -97,6 +98,7 @@ func TestNobodyTakesWhatIsTheMeshsOrTheClusters(t *testing.T) {
 	evil := external("evil", "10.96.0.2", "10.96.0.1", 2020)
 	evil.Spec.ExternalIPs = append(evil.Spec.ExternalIPs, "10.96.0.10", "10.244.1.7", "192.0.2.7", "192.0.2.9")
 	evil.Spec.Ports = append(evil.Spec.Ports, corev1.ServicePort{Name: "api", Port: 6443}, corev1.ServicePort{Name: "node", Port: 30080})
+	evil.Status.Conditions = []metav1.Condition{{Type: portgrant.ExternalConditionType, Message: "192.0.2.7:80"}}
 	p := start(t, &lbtest.Kernel{}, true, service("victim", "10.96.0.1"))
 	p.view.Set(member.Peer{Name: "p1", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.7")}})
 	p.becomes(t, "ns/victim")
@@ -142,6 +144,7 @@ func front(at string) lb.Front {
 func TestAMachinesOwnProgramsKeepTheirPorts(t *testing.T) {
 	git := external("git", "10.96.0.2", "192.0.2.7", 2020)
 	git.Spec.Ports = append(git.Spec.Ports, corev1.ServicePort{Name: "ssh", Port: 22}) // as the SSH server of the tests' machine
+	git.Status.Conditions = []metav1.Condition{{Type: portgrant.ExternalConditionType, Message: "192.0.2.7:80"}}
 	p := start(t, &lbtest.Kernel{}, true)
 	p.view.Set(member.Peer{Name: "p1", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.7")}})
 	if _, err := p.client.CoreV1().Services("ns").Create(t.Context(), git, metav1.CreateOptions{}); err != nil {

@@ -249,7 +249,8 @@ func (l *syncLoop) takeDirty() map[string]struct{} {
 	for key := range keys {
 		namespace, name, _ := strings.Cut(key, "/")
 		svc, _ := l.services.Services(namespace).Get(name) // it fails only if there is none
-		l.budget.Put(key, svc)
+		eps, _ := component.Slices(l.slices, key)          // renderService fails alike
+		l.budget.Put(key, svc, eps)
 	}
 	for _, key := range l.budget.Settle() {
 		keys[key] = struct{}{}
@@ -343,7 +344,11 @@ func (l *syncLoop) renderService(ctx context.Context, key string) ([]render.Clai
 		l.ports.named[key] = true
 		at.Reserved.Listening = l.readListeners(time.Now())
 	}
-	at.OverBudget = l.budget.IsOver(key)
+	l.budget.Put(key, svc, eps) // they may have grown since takeDirty
+	for _, other := range l.budget.Settle() {
+		l.dirty.Add(other)
+	}
+	at.Over, at.Adopted = l.budget.FindExcess(key), l.adopted
 	check, has := render.HealthOf(svc, eps, at)
 	l.health.updateHealthCheck(ctx, key, check, has)
 	want, refused := render.Service(svc, eps, at)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"skein.dev/skein/proxy/render"
 )
@@ -23,32 +24,55 @@ func newWideService(ports, addresses int) *corev1.Service {
 	return svc
 }
 
-func TestAServiceWithTooManyFrontsKeepsItsClusterAddress(t *testing.T) {
-	t.Parallel()
-	claims, refused := render.Service(newWideService(300, 300), nil, render.Place{})
-	if len(claims) != 300 || len(refused) != 1 || !strings.Contains(refused[0].String(), "90000 pairs") {
-		t.Errorf("%d fronts, refused are %v", len(claims), refused)
+// newFullSlices returns slices of 1,000 endpoints with as many ports.
+func newFullSlices(n, ports int) []*discoveryv1.EndpointSlice {
+	s := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, Ports: make([]discoveryv1.EndpointPort, ports)}
+	s.Ports[0].Port = new(int32(80))
+	for i := range 1000 {
+		s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{Addresses: []string{fmt.Sprintf("10.1.%d.%d", i/250, i%250)}})
 	}
-	if claims, refused = render.Service(newWideService(2, 2), nil, render.Place{OverBudget: true}); len(claims) != 2 || len(refused) != 1 {
-		t.Errorf("in a full namespace: %d fronts, refused are %v", len(claims), refused)
+	return slices.Repeat([]*discoveryv1.EndpointSlice{s}, n)
+}
+
+func TestAServiceOverTheBudgetIsNotExpanded(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		rule             string
+		svc              *corev1.Service
+		eps              []*discoveryv1.EndpointSlice
+		fronts, backends int
+		refusal          string
+	}{
+		{"within it", newWideService(1, 2), newFullSlices(1, 1), 3, 1000, "[]"},
+		{"too many fronts", newWideService(300, 300), nil, 300, 0, "90000 pairs"},
+		{"too many backends at external addresses", newWideService(1, 501), newFullSlices(1, 1), 1, 1000, "501000 backends"},
+		{"too many at the cluster address", newWideService(100, 1), newFullSlices(6, 100), 100, 0, "lead nowhere: its ports and endpoints make 600000 backends"},
+	} {
+		var b render.Budget
+		b.Put("a/a", row.svc, row.eps)
+		b.Settle()
+		claims, refused := render.Service(row.svc, row.eps, render.Place{Over: b.FindExcess("a/a")})
+		if len(claims) != row.fronts || len(claims[0].Backends) != row.backends || len(refused) > 1 || !strings.Contains(fmt.Sprint(refused), row.refusal) {
+			t.Errorf("%s: %d fronts with %d backends, refused are %v", row.rule, len(claims), len(claims[0].Backends), refused)
+		}
 	}
 }
 
 func TestTheLargestServicesOfAFullNamespaceLoseTheirExternalFronts(t *testing.T) {
 	t.Parallel()
 	var b render.Budget
-	b.Put("a/large", newWideService(200, 200))
-	b.Put("b/large", newWideService(200, 200))
-	b.Put("a/tiny", newWideService(1, 1))
+	b.Put("a/large", newWideService(200, 200), nil)
+	b.Put("b/large", newWideService(200, 200), nil)
+	b.Put("a/tiny", newWideService(1, 1), nil)
 	if got := b.Settle(); got != nil {
 		t.Errorf("within the budget %v have changed", got)
 	}
-	b.Put("a/small", newWideService(100, 100))
-	if got := b.Settle(); !slices.Equal(got, []string{"a/large"}) || !b.IsOver("a/large") {
+	b.Put("a/small", newWideService(100, 100), nil)
+	if got := b.Settle(); !slices.Equal(got, []string{"a/large"}) || b.FindExcess("a/large") != render.ExternalFronts {
 		t.Errorf("past the budget %v have changed", got)
 	}
-	b.Put("a/small", nil)
-	if got := b.Settle(); !slices.Equal(got, []string{"a/large"}) || b.IsOver("a/large") {
+	b.Put("a/small", nil, nil)
+	if got := b.Settle(); !slices.Equal(got, []string{"a/large"}) || b.FindExcess("a/large") != render.NoExcess {
 		t.Errorf("with room again %v have changed", got)
 	}
 }

@@ -27,6 +27,9 @@ func HealthOf(svc *corev1.Service, eps []*discoveryv1.EndpointSlice, at Place) (
 		return Health{}, false
 	}
 	h.Port = uint16(spec.HealthCheckNodePort)
+	if at.Over == InternalBackends {
+		return h, true // it has no endpoints here
+	}
 	local := map[string]bool{} // an endpoint with several ports counts once
 	for _, port := range spec.Ports {
 		for _, is4 := range []bool{true, false} {

@@ -6,6 +6,7 @@
 package render
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"skein.dev/skein/api/addresspool"
+	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/internal/portgrant"
 	"skein.dev/skein/network/lb"
@@ -38,8 +40,10 @@ type Place struct {
 	Own []netip.Addr
 	// Reserved are the mesh's own addresses and ports.
 	Reserved Reserved
-	// OverBudget says that the service gets no external fronts, as a [Budget] has decided.
-	OverBudget bool
+	// Over says what the service does not get, as a [Budget] has decided.
+	Over Excess
+	// Adopted are the fronts that the kernel had when the proxy started.
+	Adopted map[lb.Front]bool
 }
 
 // Service returns a claim for each address and port of a service, ordered by
@@ -52,9 +56,13 @@ func Service(svc *corev1.Service, eps []*discoveryv1.EndpointSlice, at Place) ([
 	var out []Claim
 	var refused []Refusal
 	balanced, external, grant := balancerIPs(svc), parseAddrs(svc.Spec.ExternalIPs), portgrant.Read(svc)
-	if at.OverBudget || countExternalFronts(svc) > maxExternalFronts {
-		balanced, external, refused = nil, nil, refuseExternalFronts(svc)
+	if at.Over != NoExcess {
+		balanced, external, refused = nil, nil, refuseExcess(svc, eps, at.Over)
 	}
+	if at.Over == InternalBackends {
+		eps = nil
+	}
+	httpPorts := portgrant.ReadExternal(svc)
 	for _, port := range svc.Spec.Ports {
 		r := portRenderer{svc: svc, port: port, at: at, external: external, found: map[bool][]endpoint{}}
 		// A port that an edit has just added may be another's at these addresses.
@@ -65,7 +73,7 @@ func Service(svc *corev1.Service, eps []*discoveryv1.EndpointSlice, at Place) ([
 			r.found[is4] = findEndpoints(eps, port, is4)
 		}
 		for _, c := range r.renderClaims() {
-			if why := at.Reserved.whyRefused(c); why != "" {
+			if why := cmp.Or(at.Reserved.whyRefused(c), whyIngressesKeep(c, httpPorts, at)); why != "" {
 				refused = append(refused, Refusal{c.Front, why})
 			} else {
 				out = append(out, c)
@@ -74,6 +82,22 @@ func Service(svc *corev1.Service, eps []*discoveryv1.EndpointSlice, at Place) ([
 	}
 	slices.SortStableFunc(out, func(a, b Claim) int { return a.Front.Compare(b.Front) })
 	return slices.CompactFunc(out, func(a, b Claim) bool { return a.Front == b.Front }), refused
+}
+
+// whyIngressesKeep returns why one of the externalIPs does not get a machine's port of HTTP, "" if it does or
+// asks for none. Controllers of older versions grant nothing, so what the kernel had stays until one decides.
+func whyIngressesKeep(c Claim, granted portgrant.External, at Place) string {
+	f := c.Front
+	isHTTP := f.Protocol == lb.TCP && (f.Port == ingressclass.HTTPPort || f.Port == ingressclass.HTTPSPort)
+	switch {
+	case c.By != ExternalAddress || !isHTTP || !at.Reserved.Machines[f.Addr] || slices.Contains(granted.Ports, netip.AddrPortFrom(f.Addr, f.Port)):
+		return ""
+	case granted.Decided:
+		return "is a machine's port that the Ingresses have. For another ingress controller, give all Ingresses an ingressClassName of its own"
+	case at.Adopted[f]:
+		return ""
+	}
+	return "is a machine's port for Ingresses, and waits until external-ip-controller has granted it"
 }
 
 func isProxied(svc *corev1.Service) bool {
