@@ -193,7 +193,7 @@ func (c Config) printError(err error) {
 		hints = []string{"run it with sudo"}
 	}
 	for _, text := range hints {
-		_, _ = fmt.Fprintf(w, "hint: %s\n", escapeText(c.spellCommands(text)))
+		_, _ = fmt.Fprintf(w, "hint: %s\n", escapeControls(c.spellCommands(text)))
 	}
 }
 

@@ -89,6 +89,7 @@ func (c Config) listMeshBackups(ctx context.Context) ([]keptBackup, error) {
 }
 
 func printBackups(w io.Writer, all []keptBackup) {
+	escapeFields(all)
 	_, _ = fmt.Fprintln(w, "NAME\tCREATED\tSIZE\tCLUSTER\tREVISION\tON")
 	for _, k := range all {
 		_, _ = fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\n", k.Name, k.Created.Format(time.RFC3339), units.HumanSize(float64(k.Size)), k.Cluster, k.Revision, orDash(k.On))

@@ -172,6 +172,7 @@ func (c Config) awaitFirstBackup(ctx context.Context, st *backup.State) error {
 }
 
 func printSchedule(w io.Writer, st backup.State) {
+	escapeFields(&st)
 	when, every := strings.CutPrefix(st.Schedule.Cron, "@every ")
 	if d, err := time.ParseDuration(when); every && err == nil {
 		l := lifetime(d)

@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"skein.dev/skein/api/hint"
 )
 
 func TestAFieldIsOneShortCellHoweverOftenItIsEscaped(t *testing.T) {
@@ -12,5 +15,15 @@ func TestAFieldIsOneShortCellHoweverOftenItIsEscaped(t *testing.T) {
 		if len(got) > maxField || strings.ContainsAny(got, "\t\n\x1b") || !utf8.ValidString(got) || escapeField(got) != got {
 			t.Errorf("%.20q: got %d bytes, %.40q", text, len(got), got)
 		}
+	}
+}
+
+func TestAHintIsOneLine(t *testing.T) {
+	var out strings.Builder
+	var c Config
+	c.Streams.ErrOut = &out
+	c.printError(hint.Add(errors.New("no"), "start a\nhint: forged"))
+	if got := out.String(); strings.Count(got, "\n") != 2 {
+		t.Errorf("got %q", got)
 	}
 }

@@ -72,10 +72,9 @@ func serveOddText(t *testing.T) string {
 
 func TestNoVerbLetsTheTextOfOthersActOnTheTerminal(t *testing.T) {
 	server, home := serveOddText(t), t.TempDir()
-	for verb, keepsLines := range map[string]bool{
-		"status": true, "status w1": true, "status -o json": true, "link list": true, "token list": true, "ca status": true, "setting list": true,
-		"service-account-key list": true, "sealing-key list": true, "logs --search x -A": true, "setting change voters 3": true,
-		"snapshot list": false, "snapshot schedule": false, // only full peers and administrators write what they show
+	for _, verb := range []string{
+		"status", "status w1", "status -o json", "link list", "token list", "ca status", "setting list", "service-account-key list", "sealing-key list",
+		"logs --search x -A", "setting change voters 3", "snapshot list", "snapshot schedule",
 	} {
 		t.Run(verb, func(t *testing.T) {
 			t.Parallel()
@@ -84,7 +83,7 @@ func TestNoVerbLetsTheTextOfOthersActOnTheTerminal(t *testing.T) {
 			raw, err := cmd.CombinedOutput()
 			out := string(raw)
 			acts := strings.ContainsFunc(out, func(r rune) bool { return r != '\n' && unicode.In(r, unicode.Cc, unicode.Bidi_Control) })
-			if acts || !strings.Contains(out, `odd\u001b`) || keepsLines && strings.Contains(out, "\nforged") {
+			if acts || !strings.Contains(out, `odd\u001b`) || strings.Contains(out, "\nforged") {
 				t.Errorf("%v: %.600q", err, out)
 			}
 		})
