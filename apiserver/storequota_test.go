@@ -13,7 +13,7 @@ import (
 )
 
 func TestAFullStoreRefusesOnlyWhatGrowsItAndIsNotEssential(t *testing.T) {
-	const quota = 100 << 20
+	const quota = 800 << 10 // a namespace with three pods gets none in the reserve
 	var used atomic.Int64
 	f := servertest.Start(t, func(c *apiserver.Config) { c.MeasureStore = func() (int64, int64) { return used.Load(), quota } })
 	as := func(name string, groups ...string) *kubernetes.Clientset {
@@ -68,7 +68,11 @@ func TestAFullStoreRefusesOnlyWhatGrowsItAndIsNotEssential(t *testing.T) {
 		step{"a Deployment", user, "POST", deployments, object("a",
 			`"spec": {"replicas": 100, "selector": {"matchLabels": {"a": "a"}}, "template": {"metadata": {"labels": {"a": "a"}}, `+podSpec+`}}`), passes},
 	)
+	run(110, step{"a controller's pod", replicaSets, "POST", core + "pods", object("r", podSpec), refused})
 	run(100,
+		step{"a user's pod", user, "POST", core + "pods", object("r", podSpec), refused},
+		step{"a controller's pod", replicaSets, "POST", core + "pods", object("r", podSpec), passes},
+		step{"one more in a namespace with many", replicaSets, "POST", core + "pods", object("s", podSpec), refused},
 		step{"a ConfigMap", user, "POST", core + "configmaps", `{"metadata": {"name": "b"}}`, refused},
 		step{"scaling down", user, "PATCH", deployments + "/a/scale", `{"spec": {"replicas": 0}}`, passes},
 		step{"a small edit", user, "PATCH", core + "configmaps/a", `{"data": {"b": "b"}}`, passes},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"path"
 	"slices"
 	"strings"
 
@@ -24,10 +25,16 @@ const (
 	smallGrowth = 1 << 10
 	// reservePart is the part of the quota that lies beyond it, for such edits.
 	reservePart = 4
+	// podReservePart is the part of the quota that lies beyond it for the pods that controllers make.
+	podReservePart = 10
+	// quotaPerPod gives the pods that a namespace may have to get more in that reserve: some hundreds at
+	// least. With wrong replicas it would otherwise use up what all others need to replace theirs.
+	quotaPerPod = 256 << 10
 )
 
 // pendingWrite is a write that is about to be proposed.
 type pendingWrite struct {
+	key     string
 	creates bool
 	// Of an update: the bytes of its key and new value, and those that it adds.
 	size, growth int
@@ -46,8 +53,22 @@ func (s *Storage) checkQuota(ctx context.Context, w pendingWrite) error {
 	if !w.creates && w.growth <= smallGrowth && used < quota+quota/reservePart {
 		return nil
 	}
+	if w.creates && used < quota+quota/podReservePart && s.mayUsePodReserve(ctx, w.key, quota) {
+		return nil
+	}
 	return statusError(http.StatusInsufficientStorage, reasonQuota, 0, fmt.Errorf(
 		"the cluster's store is full (%d of %d MiB): delete objects, or have an administrator raise the setting store-quota", used>>20, quota>>20))
+}
+
+// mayUsePodReserve reports whether key is that of a pod which a controller makes, in a namespace that
+// has few pods beside the quota.
+func (s *Storage) mayUsePodReserve(ctx context.Context, key string, quota int64) bool {
+	who, isRequest := request.UserFrom(ctx)
+	if !isRequest || !isComponent(who) || s.resource.String() != "pods" {
+		return false
+	}
+	namespace := path.Dir(key) + "/"
+	return int64(s.store.Local().Count(namespace, namespace)) < quota/quotaPerPod
 }
 
 // isEssential reports whether the write of a request must pass a full store, so that the machines

@@ -45,7 +45,7 @@ func (s *Storage) Create(ctx context.Context, key string, obj, out runtime.Objec
 	if err != nil {
 		return err
 	}
-	if err := s.checkQuota(ctx, pendingWrite{creates: true}); err != nil {
+	if err := s.checkQuota(ctx, pendingWrite{key: k, creates: true}); err != nil {
 		if s.store.Local().Get(k) != nil {
 			return storage.NewKeyExistsError(k, 0) // programs that make sure of their objects still start
 		}
@@ -369,7 +369,7 @@ func (s *Storage) prepareUpdate(ctx context.Context, k string, st *objectState, 
 	if err != nil {
 		return nil, store.Txn{}, err
 	}
-	if err := s.checkQuota(ctx, pendingWrite{creates: st.revision == 0, size: len(k) + len(sealed), growth: len(data) - len(st.data)}); err != nil {
+	if err := s.checkQuota(ctx, pendingWrite{key: k, creates: st.revision == 0, size: len(k) + len(sealed), growth: len(data) - len(st.data)}); err != nil {
 		return nil, store.Txn{}, err
 	}
 	t := store.Txn{
