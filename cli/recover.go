@@ -86,12 +86,12 @@ func (c Config) joinSibling(ctx context.Context, cfg daemon.Config, name string,
 		return err
 	}
 	if err := sibling.Join(ctx); err != nil {
-		return hint.Append(err, "say it again before you start the peer")
+		return hint.Append(err, "nothing is lost: say it again, or say `skein start --detach`, after which `skein status` shows whether there are still two clusters")
 	}
 	l := &launch{Config: c, peer: cfg, detach: true}
 	if err := l.run(ctx); err != nil {
 		return err
 	}
-	c.stepPrinter()(fmt.Sprintf("%s is in the cluster of %s; its old store is kept in the newest raft/lost* of its data directory", cfg.Name, name))
+	c.stepPrinter()(fmt.Sprintf("%s is in the cluster of %s; its old store is set aside for some days, and `skein status` says where", cfg.Name, name))
 	return nil
 }

@@ -107,6 +107,8 @@ type record struct {
 	// Next is the server that this peer is about to become: its data were lost,
 	// and others may have been told of Next already.
 	Next member.ServerID `json:"next,omitempty"`
+	// Joins is the second cluster in which it is to be Next, while `skein recover --join` is under way.
+	Joins *identity.Cluster `json:"joins,omitempty"`
 	// First says that this peer made the cluster and bootstraps its log.
 	First bool `json:"first,omitempty"`
 	// Worker says that this machine has no replica and no keys of the mesh.

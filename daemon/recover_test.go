@@ -1,6 +1,9 @@
 package daemon_test
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -112,10 +115,21 @@ func TestTwoRecoveriesAreReportedAndEndInOneCluster(t *testing.T) {
 		return err == nil
 	})
 	second.stop()
-	if err := sibling.Join(t.Context()); err != nil {
+	// It is cut off at its last step, when the old store has been set aside.
+	cluster := filepath.Join(second.config.DataDir, "keys", "cluster.json")
+	if err := errors.Join(os.Rename(cluster, cluster+".moved"), os.Mkdir(cluster, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	if sibling.Join(t.Context()) == nil {
+		t.Error("the join was not cut off")
+	}
+	if err := errors.Join(os.Remove(cluster), os.Rename(cluster+".moved", cluster)); err != nil {
 		t.Fatal(err)
 	}
 	second.serve()
+	if kept, _ := filepath.Glob(filepath.Join(second.config.DataDir, "raft", "lost*")); len(kept) != 1 {
+		t.Errorf("set aside are %v, want the old store", kept)
+	}
 	first.note("b")
 	second.eventually("the writes of the kept cluster", func() bool { return second.has("only-on-first") && second.has("b") })
 	first.eventually("one cluster", func() bool { return !isSplit(first) && !isSplit(second) })

@@ -59,6 +59,9 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 	if r.Worker {
 		return runWorker(ctx, c, r, version, log)
 	}
+	if err := finishSiblingJoin(c, r); err != nil {
+		return err
+	}
 	keyring, err := c.keyringDir().Load()
 	if err != nil {
 		return &configError{err}

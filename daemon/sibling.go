@@ -3,11 +3,12 @@ package daemon
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/raftstore"
 )
 
 // areSiblings reports whether a and b are two clusters that recoveries have made of one. Neither
@@ -80,9 +81,9 @@ func (s *Sibling) checkRecorded(ctx context.Context) error {
 }
 
 // Join makes this machine's peer, which must not run, a new server of the sibling's store from its
-// next start on. Its old store is set aside, and nothing else of the machine is touched. After a
-// failure it can be repeated. Two peers cannot give up their clusters for each other's: each needs
-// the other to run.
+// next start on. Its old store is set aside, and nothing else of the machine is touched. A call that
+// fails or is cut off can be repeated: the peer is as it was, or its next start does the rest. Two peers
+// cannot give up their clusters for each other's: each needs the other to run.
 func (s *Sibling) Join(ctx context.Context) error {
 	if err := s.checkRecorded(ctx); err != nil {
 		return err
@@ -91,19 +92,36 @@ func (s *Sibling) Join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.Next == "" {
-		r.Next = newServerID()
+	if r.Joins == nil {
+		// The sibling first. If nothing follows, it has a server on record that nobody is, as it had before.
+		r.Next, r.Joins, r.Seeds = newServerID(), &s.mesh.cluster, []identity.PeerAddress{s.mesh.at}
+		if err := raftstore.Prepare(filepath.Join(s.config.DataDir, raftDir), r.Next); err != nil {
+			return err
+		}
+		asking, cancel := context.WithTimeout(ctx, helpWithin)
+		defer cancel()
+		if err := recordServer(asking, s.peers, string(r.Name), r.Next); err != nil {
+			return err
+		}
 		if err := r.write(s.config.DataDir); err != nil {
 			return err
 		}
 	}
-	r.Seeds = []identity.PeerAddress{s.mesh.at}
-	if err := switchServer(ctx, s.config.DataDir, r, func(ctx context.Context, id member.ServerID) error {
-		ctx, cancel := context.WithTimeout(ctx, helpWithin)
-		defer cancel()
-		return recordServer(ctx, s.peers, string(r.Name), id)
-	}); err != nil {
+	return finishSiblingJoin(s.config, r)
+}
+
+// finishSiblingJoin does the steps of [Sibling.Join] that are left once r names the sibling. They need
+// no other peer, and each can be repeated.
+func finishSiblingJoin(c Config, r *record) error {
+	if r.Joins == nil {
+		return nil
+	}
+	if err := raftstore.Create(filepath.Join(c.DataDir, raftDir), r.Next); err != nil {
 		return err
 	}
-	return s.config.keyringDir().SetCluster(s.mesh.cluster) // last: until then the sibling refuses this peer
+	if err := c.keyringDir().SetCluster(*r.Joins); err != nil {
+		return err
+	}
+	r.ServerID, r.First, r.Next, r.Joins = r.Next, false, "", nil
+	return r.write(c.DataDir)
 }
