@@ -1,6 +1,8 @@
 package localdisk
 
 import (
+	"context"
+	"errors"
 	"os"
 	"slices"
 	"testing"
@@ -217,5 +219,16 @@ func TestHolesInAVolumeGetTheirSpaceBack(t *testing.T) {
 	n.check(n.driver.reserveAll())
 	if size, placed, err := n.driver.volumes.statImage("pvc-v"); err != nil || placed < size {
 		t.Errorf("%d of %d bytes are on the disk, error %v", placed, size, err)
+	}
+}
+
+func TestTheWaitForAnotherWhoMakesRoomEndsWithItsContext(t *testing.T) {
+	n := newTestNode(t)
+	n.room.Lock()
+	defer time.AfterFunc(10*time.Second, n.room.Unlock).Stop()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := n.RelieveDisk(ctx); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v", err)
 	}
 }

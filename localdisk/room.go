@@ -80,7 +80,11 @@ func (p *Provisioner) RelieveDisk(ctx context.Context) error {
 // makeRoom deletes volumes in their grace period, oldest first, until so many bytes are free. If
 // all of them would not be enough it deletes none, unless partly is set.
 func (p *Provisioner) makeRoom(ctx context.Context, group volumeGroup, wanted int64, partly bool) error {
-	p.room.Lock()
+	for !p.room.TryLock() { // who has it may wait for the API for longer than ctx lasts
+		if err := sleep.For(ctx, freedPause); err != nil {
+			return fmt.Errorf("wait for another who makes room: %w", err)
+		}
+	}
 	defer p.room.Unlock()
 	spare, err := p.listSpare(group)
 	if err != nil || len(spare) == 0 {
