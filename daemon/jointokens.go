@@ -166,12 +166,14 @@ func (t *joinTokens) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodPost:
 		uses, ttl, bad := parseTokenLimits(r.URL.Query().Get("uses"), r.URL.Query().Get("ttl"))
-		if bad != nil {
+		worker, badWorker := readQueryFlag(r, "worker")
+		witness, badWitness := readQueryFlag(r, "witness")
+		if bad = errors.Join(bad, badWorker, badWitness); bad != nil {
 			http.Error(w, bad.Error(), http.StatusBadRequest)
 			return
 		}
 		var token identity.Token
-		token, err = t.createToken(r.Context(), uses, ttl, tokenClass{worker: r.URL.Query().Get("worker") == "true", witness: r.URL.Query().Get("witness") == "true"})
+		token, err = t.createToken(r.Context(), uses, ttl, tokenClass{worker: worker, witness: witness})
 		answer = identity.NewTokenReply{Token: token.String(), Address: t.joinAddress()}
 	case http.MethodDelete:
 		if err = t.revokeToken(r.Context(), r.URL.Query().Get("id")); err == nil {

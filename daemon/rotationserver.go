@@ -28,7 +28,10 @@ func (s rotationServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodGet:
 	case http.MethodPost:
-		err = s.startRotation(r.Context(), r.URL.Query().Get("theft") == "true")
+		var theft bool
+		if theft, err = readQueryFlag(r, "theft"); err == nil {
+			err = s.startRotation(r.Context(), theft)
+		}
 	case http.MethodPut:
 		err = s.finishRotation(r.Context())
 	default:
