@@ -104,6 +104,7 @@ nightly-tests: build images ## the Go tests that are too long for CI
 	FIVE_PEERS=1 $(GOTEST) -timeout 15m -count 1 -run TestAnUpgradeLoses ./tests/e2e
 	NIGHTLY=1 $(GOTEST) -timeout 20m -count 1 -run TestPodNetwork ./tests/e2e # labs of their own: IPv6, dual-stack, a cloud, another CNI
 	./provision/deps.sh syslog && NIGHTLY=1 $(GOTEST) -count 1 -run TestRsyslog ./logs/forward
+	./provision/servers.sh build/servers && NIGHTLY=1 SERVERS=$(abspath build/servers) $(GOTEST) -count 1 -run TestReal ./monitor/rules ./backup
 	NIGHTLY=1 $(GOTEST) -timeout 20m -count 1 ./tests/greedy
 	cd tests/logstores && $(GOTEST) -count 1 .
 	cd tests/promql && $(GOTEST) -count 1 .
