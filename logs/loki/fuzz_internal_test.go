@@ -9,7 +9,7 @@ import (
 func FuzzLogQL(f *testing.F) {
 	for _, s := range []string{
 		`{pod="a", node=~"p.*"} |= "x" != "y" |~ "\\d" !~ ` + "`z`", `sum by (pod, node) (count_over_time({a!="b"} [5m]))`,
-		`sum(rate({a!~"b"}[1d])) by (a)`, `vector(1) + vector(1)`, `{`, ``,
+		`sum(rate({a!~"b"}[1d])) by (a)`, `vector(1) + vector(1)`, `{a="b"} # c`, `{`, ``,
 	} {
 		f.Add(s)
 	}
@@ -24,7 +24,7 @@ func FuzzLogQL(f *testing.F) {
 		if again, err := parseExpression(" " + text + "\n"); err != nil || !e.isNumber && !reflect.DeepEqual(again, e) {
 			t.Fatalf("%q is read as %+v, and with space as %+v, %v", text, e, again, err)
 		}
-		if _, err := parseExpression(text + "}"); err == nil {
+		if _, err := parseExpression(text + "\n}"); err == nil {
 			t.Fatalf("%q is accepted with a brace behind it", text)
 		}
 	})
