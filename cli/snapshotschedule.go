@@ -126,6 +126,9 @@ func (f *scheduleFlags) changeSchedule(now *backup.Schedule) (*backup.Schedule, 
 		if err := next.FindStore(); err != nil {
 			return nil, err
 		}
+		if now != nil && next.Shared() { // another bucket is in the same store, unless one is named
+			next.Endpoint = cmp.Or(next.Endpoint, now.Endpoint)
+		}
 	}
 	next.Keep = cmp.Or(f.keep, next.Keep)
 	switch {
