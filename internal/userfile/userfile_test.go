@@ -85,6 +85,8 @@ func TestSettingsAreAsTyped(t *testing.T) {
 		"a: 1\n---\na: 3":   "line 3: a is set in line 1 already",
 		"a: 1\nb: [{c: d}]": "line 2: b: want plain values",
 		"a: 1\n# caf\xe9":   "line 2: it is not in UTF-8",
+		"```yaml\na: 1":     "line 1: ",
+		"a:\u00a01\nb: 2":   "line 2: mapping values are not allowed in this context (line 1 has a no-break space",
 		"a: 1\nb: c: d":     "line 2: ",
 	} {
 		if _, err := userfile.ParseSettings([]byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) {

@@ -26,12 +26,25 @@ func parseDocuments(text []byte) (all []*yaml.Node, _ error) {
 		if err := documents.Decode(&d); errors.Is(err, io.EOF) {
 			return all, nil
 		} else if err != nil {
-			return all, errors.New(strings.TrimPrefix(err.Error(), "yaml: "))
+			return all, explainSyntax(text, err)
 		}
 		if len(d.Content) > 0 && !isNull(d.Content[0]) {
 			all = append(all, d.Content[0])
 		}
 	}
+}
+
+// explainSyntax adds to the parser's error what it leaves out: the line if that is the first, and
+// a cause that cannot be seen.
+func explainSyntax(text []byte, err error) error {
+	message := strings.TrimPrefix(err.Error(), "yaml: ")
+	if !strings.HasPrefix(message, "line ") && !strings.Contains(message, "anchor") && !strings.Contains(message, "control characters") {
+		message = "line 1: " + message
+	}
+	if before, _, found := bytes.Cut(text, []byte("\u00a0")); found {
+		message += fmt.Sprintf(" (line %d has a no-break space, as pasted from a web page)", 1+bytes.Count(before, []byte("\n")))
+	}
+	return errors.New(message)
 }
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
