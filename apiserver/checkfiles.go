@@ -32,12 +32,13 @@ func (e *FileError) Hint() string { return "the file must be " + e.wants }
 
 // CheckFiles reads the files that c names as [New] would, and those parts too that
 // are read only later, so that a mistake is reported before anything starts. It
-// connects to no issuer and no key service.
+// connects to no issuer and no key service. Its error joins one for each file.
 func (c *Config) CheckFiles(ctx context.Context) error {
 	type given struct {
 		flag, path, wants string
 		check             func(path string) error
 	}
+	var errs []error
 	chosen := c.pluginChoice()
 	const aKubeconfig = "a kubeconfig with the server to ask"
 	all := []given{
@@ -60,13 +61,11 @@ func (c *Config) CheckFiles(ctx context.Context) error {
 			return err
 		}}, given{"audit-webhook-config-file", c.Audit.WebhookOptions.ConfigFile, aKubeconfig, checkKubeconfig})
 		if at, err := os.Stat(c.Audit.LogOptions.Path); err == nil && at.IsDir() {
-			return &FileError{Flag: "audit-log-path", Path: c.Audit.LogOptions.Path, wants: "one that is written to, in a directory of its own", err: errors.New("is a directory")}
+			errs = append(errs, &FileError{Flag: "audit-log-path", Path: c.Audit.LogOptions.Path, wants: "one that is written to, in a directory of its own", err: errors.New("is a directory")})
 		}
 	}
 	if c.AdmissionFile == "" { // else it is checked with the file
-		if err := chosen.Check(); err != nil {
-			return err
-		}
+		errs = append(errs, chosen.Check())
 	}
 	for _, f := range all {
 		if f.path == "" {
@@ -77,10 +76,10 @@ func (c *Config) CheckFiles(ctx context.Context) error {
 			err = f.check(f.path)
 		}
 		if err != nil {
-			return &FileError{Flag: f.flag, Path: f.path, wants: f.wants, err: err}
+			errs = append(errs, &FileError{Flag: f.flag, Path: f.path, wants: f.wants, err: err})
 		}
 	}
-	return nil
+	return errors.Join(errs...)
 }
 
 func checkKubeconfig(path string) error {

@@ -1,11 +1,13 @@
 package dnsaddon
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +16,8 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/sync/singleflight"
+
+	"skein.dev/skein/internal/userfile"
 )
 
 const (
@@ -230,7 +234,11 @@ func (f *forwarder) setServers(servers []netip.AddrPort) {
 // readResolvConf reads a resolver configuration. It returns the servers, without
 // this peer's own addresses, and the search domains, fully qualified.
 func readResolvConf(path string, own []netip.Addr) (servers []netip.AddrPort, search []string, err error) {
-	c, err := dns.ClientConfigFromFile(path)
+	text, err := userfile.Read(path)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read resolver configuration: %w", err)
+	}
+	c, err := dns.ClientConfigFromReader(bytes.NewReader(regexp.MustCompile(`[ \t][#;].*`).ReplaceAll(text, nil)))
 	if err != nil {
 		return nil, nil, fmt.Errorf("read resolver configuration: %w", err)
 	}

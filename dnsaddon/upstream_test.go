@@ -206,7 +206,7 @@ func TestWhoIsNoPodOfThisPeerGetsThePlainAnswer(t *testing.T) {
 func TestTheResolverConfigurationIsRead(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "resolv.conf")
 	// The cluster's own address is skipped, or questions would go round.
-	if err := os.WriteFile(path, []byte("nameserver 10.96.0.10\nnameserver 127.0.0.1\nsearch corp.example\n"), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte("\ufeffnameserver 127.0.0.1\nnameserver 10.96.0.10\nsearch corp.example # office\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	got := dnsaddon.ReadResolvConf(t, path, netip.MustParseAddr("10.96.0.10"))

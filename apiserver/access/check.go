@@ -2,15 +2,16 @@ package access
 
 import (
 	"fmt"
-	"os"
 
 	authorizationcel "k8s.io/apiserver/pkg/authorization/cel"
+
+	"skein.dev/skein/internal/userfile"
 )
 
 // CheckAuthenticationFile reads a file as [New] would, for a cluster whose own
 // issuer is named issuer. It asks no other issuer.
 func CheckAuthenticationFile(path, issuer string) error {
-	raw, err := os.ReadFile(path)
+	raw, err := userfile.Read(path)
 	if err == nil {
 		_, err = parseAuthentication(raw, issuer)
 	}
@@ -20,7 +21,7 @@ func CheckAuthenticationFile(path, issuer string) error {
 // CheckAuthorizationFile reads a file, and the kubeconfigs of its webhooks, as
 // [New] would.
 func CheckAuthorizationFile(path string) error {
-	raw, err := os.ReadFile(path)
+	raw, err := userfile.Read(path)
 	if err != nil {
 		return err
 	}

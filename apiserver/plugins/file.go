@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -16,6 +15,7 @@ import (
 	apiserverinstall "k8s.io/apiserver/pkg/apis/apiserver/install"
 
 	"skein.dev/skein/apiserver/admit"
+	"skein.dev/skein/internal/userfile"
 )
 
 // Plugins that a file can configure, by upstream's names.
@@ -74,7 +74,7 @@ func readConfigurations(path string) (configurations, error) {
 	if path == "" {
 		return configurations{}, nil
 	}
-	raw, err := os.ReadFile(path)
+	raw, err := userfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("read admission configuration: %w", err)
 	}
@@ -103,7 +103,7 @@ func readConfigurations(path string) (configurations, error) {
 			if !filepath.IsAbs(at) {
 				at = filepath.Join(filepath.Dir(path), at)
 			}
-			if files[p.Name], err = os.ReadFile(at); err != nil {
+			if files[p.Name], err = userfile.Read(at); err != nil {
 				return nil, fmt.Errorf("read configuration of plugin %s: %w", p.Name, err)
 			}
 		}

@@ -9,11 +9,12 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/fsnotify/fsnotify"
+
+	"skein.dev/skein/internal/userfile"
 )
 
 // quietPeriod must pass without a change before a file is read: editors write in
@@ -36,7 +37,7 @@ func New(log *slog.Logger) *Files {
 // that fails, the error is logged and the content before stays in force. All
 // files are opened before Run.
 func (f *Files) Open(path string, apply func(context.Context, []byte) error) ([]byte, error) {
-	raw, err := os.ReadFile(path)
+	raw, err := userfile.Read(path)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +77,7 @@ func (f *Files) Run(ctx context.Context) error {
 
 // reloadIfChanged applies a file if its content has changed.
 func (f *Files) reloadIfChanged(ctx context.Context, path string) {
-	raw, err := os.ReadFile(path)
+	raw, err := userfile.Read(path)
 	if err != nil || bytes.Equal(raw, f.read[path]) {
 		return // while it is being replaced there is none
 	}

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -20,6 +19,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/kubelet/config/v1beta1"
 	"sigs.k8s.io/yaml"
+
+	"skein.dev/skein/internal/userfile"
 )
 
 // Settings are a kubelet's settings. What is zero is not set.
@@ -44,7 +45,7 @@ func Read(file, dropIns string) (Document, error) {
 	if dropIns != "" {
 		// The slash leads through a symbolic link to the directory.
 		if err := filepath.WalkDir(dropIns+"/", func(path string, d fs.DirEntry, err error) error {
-			if err == nil && !d.IsDir() && filepath.Ext(path) == ".conf" {
+			if err == nil && !d.IsDir() && userfile.HasExtension(path, ".conf") {
 				paths = append(paths, path)
 			}
 			return err
@@ -54,7 +55,7 @@ func Read(file, dropIns string) (Document, error) {
 	}
 	merged := Document{}
 	for _, path := range paths {
-		raw, err := os.ReadFile(path)
+		raw, err := userfile.Read(path)
 		if err != nil {
 			return nil, err
 		}

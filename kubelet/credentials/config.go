@@ -16,6 +16,8 @@ import (
 
 	configv1 "k8s.io/kubelet/config/v1"
 	"sigs.k8s.io/yaml"
+
+	"skein.dev/skein/internal/userfile"
 )
 
 // Plugin is a credential provider as its configuration has it, with its program.
@@ -45,14 +47,14 @@ func ReadPlugins(path, binDir string) ([]Plugin, error) {
 	if entries, err := os.ReadDir(path); err == nil {
 		files = nil
 		for _, e := range entries {
-			if slices.Contains([]string{".json", ".yaml", ".yml"}, filepath.Ext(e.Name())) {
+			if userfile.HasExtension(e.Name(), ".json", ".yaml", ".yml") {
 				files = append(files, filepath.Join(path, e.Name()))
 			}
 		}
 	}
 	var out []Plugin
 	for _, file := range files {
-		raw, err := os.ReadFile(file)
+		raw, err := userfile.Read(file)
 		if err != nil {
 			return nil, err
 		}

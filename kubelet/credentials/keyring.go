@@ -11,6 +11,8 @@ import (
 
 	authv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
+
+	"skein.dev/skein/internal/userfile"
 )
 
 // Accounts reads service accounts and gets their tokens.
@@ -65,7 +67,7 @@ func (k *Keyring) FindLogins(ctx context.Context, pod *corev1.Pod, image string)
 		}
 	}
 	var own DockerConfig
-	if raw, err := os.ReadFile(k.cfg.DockerConfigFile); !errors.Is(err, os.ErrNotExist) && (err != nil || json.Unmarshal(raw, &own) != nil) {
+	if raw, err := userfile.Read(k.cfg.DockerConfigFile); !errors.Is(err, os.ErrNotExist) && (err != nil || json.Unmarshal(raw, &own) != nil) {
 		errs = append(errs, fmt.Errorf("%s is no docker configuration", k.cfg.DockerConfigFile))
 	}
 	for _, auth := range own.FindLogins(image) {

@@ -13,6 +13,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"skein.dev/skein/internal/userfile"
 )
 
 // Resolver holds the node's and the cluster's name resolution.
@@ -34,7 +36,10 @@ func ParseResolvConf(r io.Reader) (*runtimeapi.DNSConfig, error) {
 			return out, sc.Err()
 		}
 		f := strings.Fields(sc.Text())
-		if len(f) < 2 || strings.HasPrefix(f[0], "#") || strings.HasPrefix(f[0], ";") {
+		if i := slices.IndexFunc(f, func(word string) bool { return word[0] == '#' || word[0] == ';' }); i >= 0 {
+			f = f[:i]
+		}
+		if len(f) < 2 {
 			continue
 		}
 		switch f[0] {
@@ -50,7 +55,7 @@ func ParseResolvConf(r io.Reader) (*runtimeapi.DNSConfig, error) {
 
 // ReadResolvConf reads a resolv.conf. A missing file counts as an empty one.
 func ReadResolvConf(path string) (*runtimeapi.DNSConfig, error) {
-	b, err := os.ReadFile(path)
+	b, err := userfile.Read(path)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("read resolv.conf: %w", err)
 	}

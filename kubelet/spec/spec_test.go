@@ -70,7 +70,7 @@ func TestDNSFollowsThePolicy(t *testing.T) {
 }
 
 func TestParseResolvConfKeepsTheLastSearch(t *testing.T) {
-	got, err := spec.ParseResolvConf(strings.NewReader("# c\nnameserver 1.1.1.1\nsearch a b\nsearch c\noptions ndots:2 rotate\nnonsense\n"))
+	got, err := spec.ParseResolvConf(strings.NewReader("# c\nnameserver 1.1.1.1\nsearch a b\nsearch c # home\noptions ndots:2 rotate ;slow\nnonsense\n"))
 	if err != nil || strings.Join(got.Searches, ",") != "c" || strings.Join(got.Options, ",") != "ndots:2,rotate" || got.Servers[0] != "1.1.1.1" {
 		t.Errorf("%v %v", got, err)
 	}

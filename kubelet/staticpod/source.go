@@ -17,6 +17,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"skein.dev/skein/internal/userfile"
 )
 
 // Source is where a node's static pods come from.
@@ -57,8 +59,17 @@ func (s *Source) ReadFiles(m Manifests) (Manifests, []error) {
 	}
 	var errs []error
 	for _, path := range paths {
-		if out[path], err = s.readFile(path); err != nil {
-			out[path], errs = m[path], append(errs, fmt.Errorf("%s: %w", path, err))
+		manifest, err := readFile(path)
+		if err == nil {
+			out[path], err = s.decodeManifest(path, manifest)
+		}
+		if err != nil {
+			out[path] = m[path]
+		} else {
+			err = userfile.CheckOneDocument(manifest) // the first pod runs, as it does upstream
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", path, err))
 		}
 	}
 	return out, errs
@@ -86,17 +97,13 @@ func (s *Source) listFiles() ([]string, error) {
 	return out, err
 }
 
-func (s *Source) readFile(path string) ([]*corev1.Pod, error) {
+func readFile(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	manifest, err := readBounded(f)
-	if err != nil {
-		return nil, err
-	}
-	return s.decodeManifest(path, manifest)
+	return readBounded(f)
 }
 
 func readBounded(r io.Reader) ([]byte, error) {
@@ -104,7 +111,10 @@ func readBounded(r io.Reader) ([]byte, error) {
 	if len(b) > maxManifest {
 		return nil, fmt.Errorf("it is larger than %d MiB", maxManifest>>20)
 	}
-	return b, err
+	if err != nil {
+		return nil, err
+	}
+	return userfile.Decode(b)
 }
 
 // FetchURL returns the pods at the URL. An empty answer means that there are none.

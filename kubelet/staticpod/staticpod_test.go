@@ -42,6 +42,7 @@ func TestWhichManifestsAreRefused(t *testing.T) {
 		{manifest("name: a", "schedulingGroup: {podGroupName: g}"), "pod group"},
 		{manifest("name: a", "hostname: invalid"), "the API says no"},
 		{"{apiVersion: apps/v1, kind: Deployment}", "kind Pod"},
+		{manifest("name: a", "") + "\n---\n" + manifest("name: b", ""), "line 3: only the first"},
 		{twice, "another static pod"},
 	} {
 		text, want := row[0], row[1]

@@ -19,6 +19,7 @@ import (
 	meshv1 "skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/rootfile"
 	"skein.dev/skein/controllers/nodegroup/plan"
+	"skein.dev/skein/internal/userfile"
 )
 
 // Provider has the machines of one group. Its methods block until they are done or ctx ends.
@@ -63,6 +64,9 @@ func Find(dir, name, id string) (Provider, error) {
 	program := filepath.Join(dir, name)
 	var s settings
 	raw, err := rootfile.Read(program + ".yaml")
+	if err == nil {
+		raw, err = userfile.Decode(raw)
+	}
 	if err == nil {
 		err = yaml.UnmarshalStrict(raw, &s)
 	}
