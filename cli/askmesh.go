@@ -42,13 +42,19 @@ func (c Config) askMesh(ctx context.Context, r meshRequest, reply any) error {
 			req = req.Param(name, value)
 		}
 	}
-	if r.body != nil {
-		req = req.SetHeader("Content-Type", "application/octet-stream").Body(r.body)
-	}
-	result := req.Do(ctx)
-	raw, _ := result.Raw()
-	if err := result.Error(); err != nil { // Raw's own does not say who may not do what
-		return c.explainRefusal(cfg, r, raw, err)
+	var raw []byte
+	if err := c.showProgress(ctx, r.what, func(ctx context.Context, moved io.Writer) error {
+		if r.body != nil {
+			req = req.SetHeader("Content-Type", "application/octet-stream").Body(io.TeeReader(r.body, moved))
+		}
+		result := req.Do(ctx)
+		raw, _ = result.Raw()
+		if err := result.Error(); err != nil { // Raw's own does not say who may not do what
+			return c.explainRefusal(cfg, r, raw, err)
+		}
+		return nil
+	}); err != nil {
+		return err
 	}
 	if err := json.Unmarshal(raw, reply); err != nil {
 		return fmt.Errorf("%s: read the reply: %w", r.what, err)

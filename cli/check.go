@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"k8s.io/cli-runtime/pkg/genericclioptions"
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/daemon"
@@ -51,6 +53,7 @@ func newCheck(c Config) *cobra.Command {
 			if err := p.readFile(cmd.Flags()); err != nil {
 				return err
 			}
+			idleKeys := listIdleKeys(cmd, p.file)
 			err := p.config.Preview(cmd.Flags())
 			if errors.Is(err, fs.ErrNotExist) {
 				err = p.config.Complete()
@@ -59,7 +62,7 @@ func newCheck(c Config) *cobra.Command {
 				return explainNoPeer(p.config.DataDir, err)
 			}
 			if !cis {
-				return c.printFindings(out, checkMachine(cmd.Context(), p.config))
+				return c.printFindings(out, append(idleKeys, checkMachine(cmd.Context(), p.config)...))
 			}
 			if err := p.config.CheckFiles(cmd.Context()); err != nil { // the peer would not follow them
 				return err
@@ -72,6 +75,19 @@ func newCheck(c Config) *cobra.Command {
 	p.addFlags(cmd.Flags())
 	_ = cmd.Flags().MarkHidden("detach")
 	return cmd
+}
+
+// listIdleKeys warns of the keys in the configuration file that are taken only because they are
+// kubectl's flags. The token is for `skein join`.
+func listIdleKeys(cmd *cobra.Command, file string) (all []finding) {
+	kubectls := pflag.NewFlagSet("", pflag.ContinueOnError)
+	genericclioptions.NewConfigFlags(true).AddFlags(kubectls)
+	kubectls.VisitAll(func(f *pflag.Flag) {
+		if f.Name != "token" && cmd.Flags().Changed(f.Name) { // on the command line it would have been refused
+			all = append(all, finding{Result: resultWarn, Message: fmt.Sprintf("%s: the key %s is kubectl's, and means nothing to a peer", file, f.Name)})
+		}
+	})
+	return all
 }
 
 func checkMachine(ctx context.Context, cfg daemon.Config) (all []finding) {

@@ -2,14 +2,14 @@ package cli
 
 import (
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"skein.dev/skein/internal/timeflag"
 )
 
-const day = 24 * time.Hour
+const day = timeflag.Day
 
 // lifetime is a duration flag that also takes days, as 7d or 1d12h.
 type lifetime time.Duration
@@ -29,21 +29,9 @@ func (l *lifetime) Type() string { return "duration" }
 
 // Set implements pflag.Value.
 func (l *lifetime) Set(text string) error {
-	var sum time.Duration
-	if days, rest, ok := strings.Cut(text, "d"); ok {
-		n, err := strconv.ParseUint(days, 10, 16)
-		if err != nil {
-			return fmt.Errorf("%q is no number of days: want 7d, 12h or 1d12h", days)
-		}
-		sum, text = time.Duration(n)*day, rest
+	d, err := timeflag.ParseDuration(text)
+	if err == nil {
+		*l = lifetime(d)
 	}
-	if text != "" || sum == 0 {
-		d, err := time.ParseDuration(text)
-		if err != nil {
-			return fmt.Errorf("%q is no duration: want 7d, 12h or 1d12h", text)
-		}
-		sum += d
-	}
-	*l = lifetime(sum)
-	return nil
+	return err
 }

@@ -1,9 +1,7 @@
 package cli
 
 import (
-	"bufio"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -36,10 +34,11 @@ func newImageImport(c Config) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			load := c.importOnMesh
 			if here || cmd.Flags().Changed("data-dir") {
-				var err error
-				if load, err = at.findImporter(cmd.Context()); err != nil {
+				local, err := at.findImporter(cmd.Context())
+				if err != nil {
 					return err
 				}
+				load = c.addProgress(local)
 			}
 			return c.importFiles(cmd.Context(), args, load)
 		},
@@ -47,6 +46,17 @@ func newImageImport(c Config) *cobra.Command {
 	at.addFlag(cmd.Flags())
 	cmd.Flags().BoolVar(&here, "here", false, "load them only on this machine, without asking the API; --data-dir says the same")
 	return cmd
+}
+
+// addProgress returns load with lines of progress, and an end when it stalls.
+func (c Config) addProgress(load importer) importer {
+	return func(ctx context.Context, images io.Reader) (names []string, _ error) {
+		err := c.showProgress(ctx, "import images", func(ctx context.Context, moved io.Writer) (err error) {
+			names, err = load(ctx, io.TeeReader(images, moved))
+			return err
+		})
+		return names, err
+	}
 }
 
 // importFiles loads each file and prints the names of its images.
@@ -62,23 +72,34 @@ func (c Config) importFiles(ctx context.Context, files []string, load importer) 
 		if err != nil {
 			return err
 		}
+		if len(names) == 0 {
+			c.stepPrinter()("warning: " + path + " has no image with a name, so no pod can ask for it: save it by NAME:TAG, not by its ID")
+		}
 	}
 	return nil
 }
 
 func (c Config) importFile(ctx context.Context, path string, load importer) ([]string, error) {
-	if path == "-" {
-		in := bufio.NewReader(c.Streams.In)
-		if _, err := in.Peek(1); errors.Is(err, io.EOF) {
-			err = hint.Add(errors.New("it is empty"), "`docker save IMAGE | skein image import -` is how images get there")
-			return nil, fmt.Errorf("read images from the standard input: %w", err)
+	in, origin := c.Streams.In, "the standard input"
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, fmt.Errorf("import images: %w", err)
 		}
-		return load(ctx, in)
+		defer func() { _ = f.Close() }() // only read
+		if info, err := f.Stat(); err == nil && info.IsDir() {
+			return nil, hint.Add(fmt.Errorf("read images from %s: it is a directory", path), "for an OCI layout: `tar -C DIRECTORY -c . | skein image import -`")
+		}
+		in, origin = f, path
 	}
-	f, err := os.Open(path)
+	plain, err := unpackArchive(in)
 	if err != nil {
-		return nil, fmt.Errorf("import images: %w", err)
+		return nil, fmt.Errorf("read images from %s: %w", origin, err)
 	}
-	defer func() { _ = f.Close() }() // only read
-	return load(ctx, f)
+	archive := &archiveReader{r: plain}
+	names, err := load(ctx, archive)
+	if damage := archive.damage.Load(); err != nil && damage != nil {
+		err = fmt.Errorf("read images from %s: it is cut off or damaged: %w", origin, *damage)
+	}
+	return names, err
 }

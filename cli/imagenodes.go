@@ -50,18 +50,24 @@ func (c Config) importThrough(ctx context.Context, cfg *rest.Config, images io.R
 	if first < 0 {
 		return nil, hint.Add(errors.New("import images: no node is Ready"), "`skein status` tells more")
 	}
-	names, err := postImages(ctx, client, nodes.Items[first].Name, "", images)
-	if err != nil {
-		return nil, fmt.Errorf("import images: node %s: %w", nodes.Items[first].Name, err)
-	}
 	missing := make([]error, len(nodes.Items))
-	var all sync.WaitGroup
-	for i := range nodes.Items {
-		if i != first {
-			all.Go(func() { missing[i] = copyToNode(ctx, client, &nodes.Items[i], names) })
+	names, err := c.addProgress(func(ctx context.Context, images io.Reader) ([]string, error) {
+		names, err := postImages(ctx, client, nodes.Items[first].Name, "", images)
+		if err != nil {
+			return nil, fmt.Errorf("import images: node %s: %w", nodes.Items[first].Name, err)
 		}
+		var all sync.WaitGroup
+		for i := range nodes.Items {
+			if i != first {
+				all.Go(func() { missing[i] = copyToNode(ctx, client, &nodes.Items[i], names) })
+			}
+		}
+		all.Wait()
+		return names, nil
+	})(ctx, images)
+	if err != nil || len(names) == 0 {
+		return nil, err
 	}
-	all.Wait()
 	took := 0
 	for i, err := range missing {
 		if err == nil {

@@ -6,18 +6,21 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
 
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/internal/userfile"
 )
 
 // tokenFileEnv names the file of the join token where no flag does.
 const tokenFileEnv = "SKEIN_TOKEN_FILE"
 
-// maxTokenFile is more than any token has.
-const maxTokenFile = 4 << 10
+// shortestToken is less than any token has: each holds a SHA-256 in hexadecimal.
+const shortestToken = 64
 
 // joinToken reads the join token from a flag, a file, standard input or the
 // environment. All but the flag keep it off the command line, which every user of a
@@ -32,7 +35,10 @@ func (t *joinToken) addFlags(fs *pflag.FlagSet) {
 // readToken returns the token.
 func (t *joinToken) readToken(in io.Reader) (string, error) {
 	if t.text != "" {
-		return t.text, hideToken(t.text)
+		if err := hideToken(t.text); err != nil {
+			return "", err
+		}
+		return findToken(t.text)
 	}
 	file := cmp.Or(t.file, os.Getenv(tokenFileEnv))
 	if file == "" {
@@ -46,9 +52,25 @@ func (t *joinToken) readToken(in io.Reader) (string, error) {
 		defer func() { _ = f.Close() }()
 		in = f
 	}
-	raw, err := io.ReadAll(io.LimitReader(in, maxTokenFile))
+	text, err := userfile.ReadAll(in)
 	if err != nil {
-		return "", fmt.Errorf("read token: %w", err)
+		return "", fmt.Errorf("read token from %s: %w", file, err)
 	}
-	return strings.TrimSpace(string(raw)), nil
+	return findToken(string(text))
+}
+
+// findToken returns the join or link token in a text, which may have quotes, comments or the whole
+// command. If there is none it returns the text, so that the token's parser says what is wrong.
+func findToken(text string) (string, error) {
+	uncommented := regexp.MustCompile(`(?m)^\s*#.*`).ReplaceAllString(text, "")
+	found := regexp.MustCompile(`\bskein(1[a-z]?|-link-1)(\.[\w-]+)+`).FindAllString(uncommented, -1)
+	// A host may be called skein1.example.com, and stand before the token in the command.
+	found = slices.DeleteFunc(found, func(word string) bool { return len(word) < shortestToken })
+	switch found = slices.Compact(found); len(found) {
+	case 0:
+		return strings.TrimSpace(text), nil
+	case 1:
+		return found[0], nil
+	}
+	return "", hint.Add(errors.New("there are several tokens"), "leave one, or put # before the lines of the others")
 }

@@ -15,6 +15,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/daemon"
+	"skein.dev/skein/internal/timeflag"
 )
 
 // leaveWithin is the default bound for leaving the mesh, the pods' grace periods
@@ -130,6 +131,7 @@ func newLeave(c Config) *cobra.Command {
 	}
 	at.addFlag(cmd.Flags())
 	cmd.Flags().DurationVar(&how.timeout, "timeout", leaveWithin, "how long to wait for the mesh to let the peer go")
+	timeflag.AllowDays(cmd.Flags())
 	cmd.Flags().BoolVar(&how.force, "force", false, "end pods though a PodDisruptionBudget protects them")
 	return cmd
 }

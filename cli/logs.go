@@ -15,6 +15,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/logsearch"
+	"skein.dev/skein/internal/timeflag"
 )
 
 const searchExamples = `
@@ -39,11 +40,13 @@ func addLogSearch(c Config, cmd *cobra.Command) {
 	s := &logSearch{flags: pflag.NewFlagSet("search", pflag.ContinueOnError)}
 	s.flags.StringVar(&s.words, "search", "", `Search the logs that the mesh keeps for lines with all of these words, in any case; "a phrase", begin*, *end. Empty: all lines.`)
 	s.flags.BoolVarP(&s.allNamespaces, "all-namespaces", "A", false, "With --search: in all namespaces that you may read.")
-	s.flags.StringVar(&s.until, "until", "", "With --search: only lines before a date (RFC3339), or older than a duration like 5m or 2d.")
+	s.flags.StringVar(&s.until, "until", "", "With --search: only lines before a date or a time like '2026-12-24 18:00', or older than a duration like 5m or 2d.")
 	s.flags.StringVar(&s.source, "source", string(logsearch.Container), "With --search: container, event, audit or all.")
 	s.flags.StringVar(&s.node, "node", "", "With --search: only lines of this machine.")
 	s.flags.StringVarP(&s.out.format, "output", "o", "", "With --search: json or yaml.")
 	cmd.Flags().AddFlagSet(s.flags)
+	timeflag.AllowDays(cmd.Flags())
+	timeflag.AllowDates(cmd.Flags().Lookup("since-time"))
 	cmd.Example += searchExamples
 	theirs := cmd.Run
 	cmd.Run, cmd.RunE = nil, func(cmd *cobra.Command, args []string) error {
@@ -131,8 +134,12 @@ func (s *logSearch) listParameters(flags *pflag.FlagSet, args []string, now time
 	} else if ago != 0 {
 		params["since"] = now.Add(-ago).Format(time.RFC3339Nano)
 	}
-	if ago := new(lifetime); ago.Set(s.until) == nil {
-		params["until"] = now.Add(-time.Duration(*ago)).Format(time.RFC3339Nano)
+	if ago, err := timeflag.ParseDuration(s.until); err == nil {
+		params["until"] = now.Add(-ago).Format(time.RFC3339Nano)
+	} else if at, err := timeflag.ParseTime(s.until, now); err == nil {
+		params["until"] = at.Format(time.RFC3339Nano)
+	} else if s.until != "" {
+		return nil, fmt.Errorf("--until: %w, or a duration such as 1h30m or 2d", err)
 	}
 	if tail, _ := flags.GetInt64("tail"); tail >= 0 {
 		params["limit"] = strconv.FormatInt(tail, 10)

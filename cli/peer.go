@@ -99,7 +99,12 @@ func newUp(c Config) *cobra.Command {
 				return hint.Add(fmt.Errorf("--%s %s: `skein up` makes a new cluster, in which there are no others yet", peerFlag, at),
 					fmt.Sprintf("`skein join %s` makes this machine a peer of the cluster there", at))
 			}
-			if err := p.completeConfig(cmd.Context(), cmd.Flags()); err != nil {
+			err := p.completeConfig(cmd.Context(), cmd.Flags())
+			if server := cmd.Flags().Lookup("server"); server != nil && server.Changed { // kubectl's flag, and k3s's key for joining
+				return hint.Add(fmt.Errorf("%s names a server, but `skein up` would make a new, separate cluster", p.file),
+					"`skein join ADDRESS --token-file FILE` joins a Skein cluster; for a new one, take the key out")
+			}
+			if err != nil {
 				return err
 			}
 			found, err := daemon.NoteFound(p.config)

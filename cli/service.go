@@ -21,6 +21,7 @@ import (
 	"skein.dev/skein/daemon"
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
+	"skein.dev/skein/internal/userfile"
 	"skein.dev/skein/lab"
 )
 
@@ -140,6 +141,11 @@ func loadEnvironment() error {
 	text, err := rootfile.Read(environmentFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
+	}
+	if err == nil {
+		if text, err = userfile.Decode(text); err != nil {
+			return fmt.Errorf("read %s: %w", environmentFile, err)
+		}
 	}
 	for line := range strings.Lines(string(text)) {
 		if name, value, ok := strings.Cut(strings.TrimSpace(line), "="); ok && !strings.HasPrefix(name, "#") {

@@ -18,6 +18,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/backup"
 	"skein.dev/skein/internal/backupfile"
+	"skein.dev/skein/internal/userfile"
 )
 
 func newSnapshot(c Config) *cobra.Command {
@@ -49,14 +50,17 @@ func (k *snapshotKey) readIdentities() ([]age.Identity, error) {
 	if k.file == "" {
 		return nil, hint.Add(errors.New("--key-file: a backup is opened with the key that it was sealed for"), "`skein snapshot key` has made it")
 	}
-	f, err := os.Open(k.file)
+	text, err := userfile.Read(k.file)
 	if err != nil {
 		return nil, fmt.Errorf("read key: %w", err)
 	}
-	defer f.Close()
-	ids, err := age.ParseIdentities(f)
+	var trimmed strings.Builder // mails and password managers indent and pad
+	for line := range strings.Lines(string(text)) {
+		trimmed.WriteString(strings.Trim(line, " \t\r\n\u00a0\"'") + "\n")
+	}
+	ids, err := age.ParseIdentities(strings.NewReader(trimmed.String()))
 	if err != nil {
-		return nil, hint.Add(fmt.Errorf("read key from %s: %w", k.file, err), "`skein snapshot key` makes one")
+		return nil, hint.Add(fmt.Errorf("read key from %s: %w", k.file, err), "it needs the line AGE-SECRET-KEY-1... that `skein snapshot key` printed; a new key opens no earlier backup")
 	}
 	return ids, nil
 }
@@ -125,7 +129,9 @@ func newSnapshotSave(c Config) *cobra.Command {
 				return err
 			}
 			return c.writeFile(args[0], func(w io.Writer) error {
-				return backup.Seal(w, to, func(w io.Writer) error { return backupfile.Fetch(cmd.Context(), cfg, w) })
+				return c.showProgress(cmd.Context(), "fetch the backup", func(ctx context.Context, moved io.Writer) error {
+					return backup.Seal(w, to, func(w io.Writer) error { return backupfile.Fetch(ctx, cfg, io.MultiWriter(w, moved)) })
+				})
 			})
 		},
 	}

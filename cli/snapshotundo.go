@@ -20,6 +20,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/backup/undo"
+	"skein.dev/skein/internal/timeflag"
 )
 
 // undoFlags holds the flags of `skein snapshot undo`.
@@ -161,11 +162,15 @@ func (c Config) findUndoTarget(argument string) (*undoTarget, error) {
 	return t, nil
 }
 
-// askRevision returns the revision of a past time: a duration before now, or a time in RFC 3339.
+// askRevision returns the revision of a past time: a duration before now, or a time.
 func (c Config) askRevision(ctx context.Context, when string) (string, error) {
-	query := map[string]string{"at": when}
-	if _, err := time.ParseDuration(when); err == nil { // by the mesh's clock, not by this machine's
-		query = map[string]string{"ago": when}
+	query := map[string]string{}
+	if ago, err := timeflag.ParseDuration(when); err == nil { // by the mesh's clock, not by this machine's
+		query["ago"] = ago.String()
+	} else if at, err := timeflag.ParseTime(when, time.Now()); err == nil {
+		query["at"] = at.Format(time.RFC3339Nano)
+	} else {
+		return "", fmt.Errorf("--to: %w, or a duration such as 3m", err)
 	}
 	var then undo.PastRevision
 	err := c.askMesh(ctx, meshRequest{

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/userfile"
 )
 
 // printMesh writes the mesh's outlook, a table of its peers, and for each trouble its
@@ -77,6 +78,7 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 		}
 	}
 	printFirewalls(w, m.Machines())
+	printUnusedFiles(w, m.Peers)
 	printOrphans(w, m.Peers)
 	return printConcerns(w, m, now)
 }
@@ -87,6 +89,17 @@ func printFirewalls(w io.Writer, all []status.Peer) {
 		for _, c := range p.Conditions {
 			if c.Type == status.HostFirewall && c.Status == "True" && (p.Here || c.Reason == status.FirewallNotConfigured) {
 				_, _ = fmt.Fprintf(w, "%s: %s\n", p.Name, c.Message)
+			}
+		}
+	}
+}
+
+// printUnusedFiles prints the files that machines do not use as they were written.
+func printUnusedFiles(w io.Writer, peers []status.Peer) {
+	for _, p := range peers {
+		for _, c := range p.Conditions {
+			if c.Type == userfile.NotUsedCondition && c.Status == "True" {
+				_, _ = fmt.Fprintf(w, "%s: warning: %s\n", p.Name, c.Message)
 			}
 		}
 	}

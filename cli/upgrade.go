@@ -17,6 +17,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/timeflag"
 	"skein.dev/skein/upgrade"
 )
 
@@ -54,6 +55,7 @@ func newUpgrade(c Config) *cobra.Command {
 	fs.BoolVar(&f.force, "force", false, "go on although peers have trouble, and without those that do not answer")
 	fs.DurationVar(&f.within, "timeout", time.Minute, "how long a peer may take to be well with the program before it takes the one before")
 	fs.DurationVar(&f.soak, "soak", 10*time.Second, "for how long the mesh must be well after each peer")
+	timeflag.AllowDays(fs)
 	f.form.addFlag(fs)
 	return cmd
 }

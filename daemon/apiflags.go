@@ -139,16 +139,11 @@ func (c *APIConfig) serverTLS() *tls.Config {
 	return &tls.Config{MinVersion: oldest, CipherSuites: suites}
 }
 
-// CheckFiles says what is wrong with the files that the API server is given, before anything is
-// made or started.
+// CheckFiles says what is wrong with the files that the kubelet, the scheduler and the API server
+// are given, before anything is made or started. Its error joins one for each.
 func (c *Config) CheckFiles(ctx context.Context) error {
-	if err := c.checkKubeletFiles(); err != nil {
-		return err
-	}
-	if _, err := c.readSchedulerFile(); err != nil {
-		return err
-	}
-	return c.apiFiles().CheckFiles(ctx)
+	_, err := c.readSchedulerFile()
+	return errors.Join(c.checkKubeletFiles(), err, c.apiFiles().CheckFiles(ctx))
 }
 
 // apiFiles is the part of the API server's configuration that names files.

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -335,53 +334,12 @@ func (c *Config) evictionHard() (map[string]string, error) {
 		if out == nil {
 			out = map[string]string{}
 		}
-		out[signal] = amount
+		out[strings.TrimSpace(signal)] = strings.TrimSpace(amount)
 	}
 	if _, err := pressure.Parse(out); err != nil {
 		return nil, fmt.Errorf("eviction-hard: %w", err)
 	}
 	return out, nil
-}
-
-// LoadFile sets the flags that file names and the command line did not.
-func LoadFile(path string, fs *pflag.FlagSet) error {
-	keys, err := readKeys(path)
-	if err != nil {
-		return err
-	}
-	for key, value := range keys {
-		f := fs.Lookup(key)
-		if f == nil {
-			return fmt.Errorf("%s: no setting is called %q", path, key)
-		}
-		if f.Changed {
-			continue
-		}
-		if err := setFlag(fs, key, value); err != nil {
-			return fmt.Errorf("%s: %s: %w", path, key, err)
-		}
-	}
-	return nil
-}
-
-func readKeys(path string) (map[string]any, error) {
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("read configuration: %w", err)
-	}
-	var keys map[string]any
-	if err := yaml.UnmarshalStrict(raw, &keys); err != nil {
-		return nil, fmt.Errorf("parse %s: %w", path, err)
-	}
-	return keys, nil
-}
-
-func setFlag(fs *pflag.FlagSet, key string, value any) error {
-	text := fmt.Sprint(value)
-	if values, ok := value.([]any); ok {
-		text = strings.Join(strings.Fields(fmt.Sprintln(values...)), ",")
-	}
-	return fs.Set(key, text)
 }
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"skein.dev/skein/internal/timeflag"
 )
 
 // FlagGroup is the annotation of a flag that holds the title under which help
@@ -16,6 +18,7 @@ func addFlagGroup(fs *pflag.FlagSet, title string, add func(*pflag.FlagSet)) {
 	group := pflag.NewFlagSet(title, pflag.ContinueOnError)
 	group.SortFlags = false
 	add(group)
+	timeflag.AllowDays(group)
 	group.VisitAll(func(f *pflag.Flag) {
 		f.Annotations = map[string][]string{FlagGroup: {title}}
 		fs.AddFlag(f)
@@ -50,7 +53,7 @@ func (s textSlice[T]) Append(text string) error {
 func (s textSlice[T]) Replace(texts []string) error {
 	values := make([]T, 0, len(texts))
 	for _, text := range texts {
-		if text == "" {
+		if text = strings.TrimSpace(text); text == "" {
 			continue
 		}
 		v, err := s.parse(text)

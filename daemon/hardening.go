@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	"sigs.k8s.io/yaml"
+
+	"skein.dev/skein/internal/userfile"
 )
 
 // Control is one rule of the CIS Kubernetes Benchmark, as it applies to a peer.
@@ -128,7 +130,7 @@ func (c *Config) enforcesBaseline(all []admissionPlugin) (enforces bool) {
 
 // readLoosely decodes what it can of a YAML file. What is missing fails its rule.
 func readLoosely(path string, into any) {
-	if raw, err := os.ReadFile(path); err == nil {
+	if raw, err := userfile.Read(path); err == nil {
 		_ = yaml.Unmarshal(raw, into)
 	}
 }

@@ -80,9 +80,11 @@ func (c Config) checkKubeletFiles() error {
 			return hint.Add(fmt.Errorf("%s: the peer mounts its own directory over %s", path, wellKnownKubeletDir), "copy it to /etc/skein, and name the copy")
 		}
 	}
-	if _, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir); err != nil {
-		return err
-	}
+	_, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir)
+	return errors.Join(err, c.checkCredentialProviders())
+}
+
+func (c Config) checkCredentialProviders() error {
 	if c.CredentialConfig != "" && c.CredentialBinDir == "" {
 		return hint.Add(errors.New("image-credential-provider-config: where are its programs?"), "name their directory with --image-credential-provider-bin-dir")
 	}
@@ -114,12 +116,18 @@ func (c Config) adviseKubeletConfig(ctx context.Context) []string {
 	for _, i := range k.ignored {
 		out = append(out, "kubelet-config: "+i.String())
 	}
-	source := staticpod.Source{Node: c.Name, Path: k.settings.StaticPodPath, Prepare: newStaticPodPreparer(ctx)}
-	_, refused := source.ReadFiles(nil)
-	for _, err := range refused {
+	for _, err := range c.listRefusedStaticPods(ctx) {
 		out = append(out, "static pod not run: "+err.Error())
 	}
 	return out
+}
+
+// listRefusedStaticPods returns an error, which begins with the path, for each file with a pod that will not run.
+func (c Config) listRefusedStaticPods(ctx context.Context) []error {
+	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // a bad one names no directory
+	source := staticpod.Source{Node: c.Name, Path: k.settings.StaticPodPath, Prepare: newStaticPodPreparer(ctx)}
+	_, refused := source.ReadFiles(nil)
+	return refused
 }
 
 // newStaticPodPreparer returns what the API server does to a new pod before admission, for

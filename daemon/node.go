@@ -275,6 +275,9 @@ func (n *node) nodeParts() []Part {
 		{Name: "dns", Run: n.runDNS, Restart: true},             // pods ask it at once, too
 		{Name: "pod-probe", Run: n.podProbe.Run, Restart: true}, // after all that it asks, and it stops before them
 	}
+	parts = append(parts, Part{Name: "files", Restart: true, Run: func(ctx context.Context) error { // on the Node: files that are not used
+		return watchFiles(ctx, n.Config, n.troubles.reporterFor(unusedFiles))
+	}})
 	if n.engine.Embedded() {
 		parts = append(parts, Part{Name: "handlers", Run: n.followDropIns, Restart: true}) // of RuntimeClasses
 	}

@@ -46,7 +46,7 @@ func Advise(ctx context.Context, c Config) []string {
 	if line := adviseFirewall(c, firewall.Find(ctx)); line != "" {
 		advice = append(advice, line)
 	}
-	return slices.Concat(advice, c.adviseKubeletConfig(ctx), selection.Notes())
+	return slices.Concat(advice, c.adviseKubeletConfig(ctx), adviseFiles(ctx, c), selection.Notes())
 }
 
 // ProbeEngine returns why the container engine of another program does not answer or could

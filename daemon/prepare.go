@@ -66,8 +66,8 @@ func FindPeer(dataDir string) (Config, error) {
 	}
 	flags := pflag.NewFlagSet("config", pflag.ContinueOnError)
 	c.AddFlags(flags)
-	for key, value := range keys {
-		_ = setFlag(flags, key, value) // `skein start` says what is wrong with it
+	for _, key := range keys {
+		_ = setFlag(flags, key) // `skein start` says what is wrong with it
 	}
 	c.DataDir, c.Name, c.worker = dataDir, string(r.Name), r.Worker
 	if len(c.Addresses) == 0 {
@@ -80,12 +80,13 @@ func FindPeer(dataDir string) (Config, error) {
 // FindDataDir returns where the peer's data are according to the configuration
 // file at path, "" if that does not say.
 func FindDataDir(path string) string {
-	keys, err := readKeys(path)
-	if err != nil {
-		return ""
+	keys, _ := readKeys(path) // `skein start` says what is wrong with it
+	for _, key := range keys {
+		if key.Key == "data-dir" && len(key.Values) == 1 {
+			return key.Values[0]
+		}
 	}
-	dir, _ := keys["data-dir"].(string)
-	return dir
+	return ""
 }
 
 // fixedSettings returns the settings that a peer keeps for life, each with the
@@ -128,6 +129,9 @@ func (c *Config) Preview(flags *pflag.FlagSet) error {
 	}
 	was := pflag.NewFlagSet("config", pflag.ContinueOnError)
 	kept.AddFlags(was)
+	if retypeScalar(c.Name) == kept.Name {
+		c.Name = kept.Name // earlier versions made the peer 1 of the file's `name: 01`
+	}
 	reasons := fixedSettings()
 	for _, name := range FixedFlags() {
 		f := flags.Lookup(name)

@@ -3,7 +3,6 @@ package daemon
 import (
 	"context"
 	"fmt"
-	"os"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -11,6 +10,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/setting"
+	"skein.dev/skein/internal/userfile"
 	schedconfig "skein.dev/skein/sched/config"
 )
 
@@ -25,7 +25,7 @@ func (c *Config) readSchedulerFile() (string, error) {
 	if c.SchedulerConfig == "" {
 		return "", nil
 	}
-	raw, err := os.ReadFile(c.SchedulerConfig)
+	raw, err := userfile.Read(c.SchedulerConfig)
 	if err != nil {
 		return "", fmt.Errorf("scheduler-config: %w", err)
 	}

@@ -16,11 +16,16 @@ import (
 
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/userfile"
 )
 
 // partsFailing is the condition of a Node that is True while parts of its peer
 // do not run, as the node problem detector has such conditions.
 const partsFailing corev1.NodeConditionType = status.PartsFailing
+
+// unusedFiles stands among the parts for the administrator's files that are not used. They have a
+// condition of their own, which leaves the peer healthy: a stray file must not roll an upgrade back.
+const unusedFiles = "unused-files"
 
 // troubles are the parts of this peer that fail again and again.
 type troubles struct {
@@ -59,7 +64,9 @@ func (t *troubles) nodeConditions(now time.Time) []corev1.NodeCondition {
 	parts := corev1.NodeCondition{Type: partsFailing, Status: corev1.ConditionFalse, Reason: "PartsRun", Message: "all parts of the peer run"}
 	var words []string
 	for _, name := range slices.Sorted(maps.Keys(t.failing)) {
-		words = append(words, name+": "+firstLine(t.failing[name]))
+		if name != unusedFiles {
+			words = append(words, name+": "+firstLine(t.failing[name]))
+		}
 	}
 	if len(words) > 0 {
 		parts.Status, parts.Reason, parts.Message = corev1.ConditionTrue, "PartFails", strings.Join(words, "; ")
@@ -68,7 +75,11 @@ func (t *troubles) nodeConditions(now time.Time) []corev1.NodeCondition {
 	if err := t.failing["network"]; err != nil {
 		network.Status, network.Reason, network.Message = corev1.ConditionTrue, "NetworkFails", firstLine(err)
 	}
-	all := []corev1.NodeCondition{parts, network}
+	files := corev1.NodeCondition{Type: userfile.NotUsedCondition, Status: corev1.ConditionFalse, Reason: "FilesAreUsed", Message: "all files are used"}
+	if err := t.failing[unusedFiles]; err != nil {
+		files.Status, files.Reason, files.Message = corev1.ConditionTrue, "FileNotUsed", err.Error()
+	}
+	all := []corev1.NodeCondition{parts, network, files}
 	if err := t.failing["kubelet"]; err != nil { // it cannot say so itself; once it runs, it says that it does
 		all = append(all, corev1.NodeCondition{
 			Type: corev1.NodeReady, Status: corev1.ConditionFalse, Reason: "KubeletNotReady", Message: "the kubelet does not run: " + firstLine(err),
@@ -109,7 +120,7 @@ func (n *node) writeTroubles(ctx context.Context) error {
 	node, err := n.informers.Core().V1().Nodes().Lister().Get(string(n.record.Name))
 	want := n.troubles.nodeConditions(time.Now())
 	limits := n.datapath.Limits()
-	if apierrors.IsNotFound(err) && want[0].Status == corev1.ConditionFalse && limits == "" {
+	if apierrors.IsNotFound(err) && showsAlready(nil, want) && limits == "" {
 		return nil // the kubelet has not made it yet
 	}
 	if err != nil {

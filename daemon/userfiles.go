@@ -1,0 +1,166 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/apiserver"
+	"skein.dev/skein/apiserver/audit"
+	"skein.dev/skein/internal/userfile"
+	"skein.dev/skein/kubelet/credentials"
+	"skein.dev/skein/manifests"
+)
+
+// filesPeriod is the time between two looks at the administrator's files.
+const filesPeriod = 15 * time.Second
+
+// adviseFiles returns a line for each file with which the peer starts, but which it does not use
+// as it was written.
+func adviseFiles(ctx context.Context, c Config) []string {
+	lines := listUnusedFiles(ctx, c)
+	var errs []error // `skein status` has these from the parts that read them
+	if !c.worker {
+		errs = manifests.CheckFiles(c.ManifestsDir)
+	}
+	if e, err := ContainerEngine(c); err == nil && e.Embedded() {
+		errs = append(errs, e.CheckDropIns()...)
+	}
+	for _, err := range errs {
+		lines = append(lines, err.Error())
+	}
+	return lines
+}
+
+// listUnusedFiles returns a line for each file of which a part or all is passed over, and which
+// nothing else reports. The lines quote no value: all who may read Nodes see them.
+func listUnusedFiles(ctx context.Context, c Config) (lines []string) {
+	check := func(path string, judge func(text []byte) error) {
+		text, err := userfile.Read(path)
+		if err != nil {
+			return // it is not given, or CheckFiles tells
+		}
+		if err := judge(text); err != nil {
+			lines = append(lines, fmt.Sprintf("%s: %v", path, err))
+		}
+	}
+	for _, path := range listYAMLFiles(c) {
+		check(path, userfile.CheckOneDocument)
+	}
+	if c.API.Audit != nil && !c.worker {
+		check(c.API.Audit.PolicyFile, audit.CheckFields)
+	}
+	if c.APIOnly() {
+		return lines
+	}
+	text, err := userfile.Read(findLoginsFile(c))
+	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) && json.Unmarshal(text, new(credentials.DockerConfig)) != nil {
+		lines = append(lines, findLoginsFile(c)+": it is not in the form of Docker's config.json, so its logins are not used")
+	}
+	if e, err := ContainerEngine(c); err == nil && e.Embedded() {
+		for _, err := range e.CheckRegistries(ctx) {
+			lines = append(lines, err.Error())
+		}
+	}
+	return lines
+}
+
+func findLoginsFile(c Config) string { return filepath.Join(c.DataDir, "kubelet", "config.json") }
+
+// listYAMLFiles returns the files in upstream's formats that flags name, "" for one that is not given.
+func listYAMLFiles(c Config) []string {
+	paths := []string{c.KubeletConfig, c.CredentialConfig}
+	if c.worker {
+		return paths
+	}
+	paths = append(paths, c.SchedulerConfig, c.AuthenticationConfig, c.AuthorizationConfig, c.API.AdmissionFile, c.API.EncryptionFile)
+	if c.API.Audit != nil {
+		paths = append(paths, c.API.Audit.PolicyFile)
+	}
+	return paths
+}
+
+// listRefusedFiles returns a line for each file that a running daemon refuses, and goes on without.
+// It names no cause, for upstream's decoders quote values.
+func listRefusedFiles(ctx context.Context, c Config) (lines []string) {
+	note := func(what string, err error) {
+		if err != nil {
+			lines = append(lines, what+" is refused: `skein check` on that machine tells why")
+		}
+	}
+	_, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir)
+	note("the kubelet's configuration "+strings.TrimSpace(c.KubeletConfig+" "+c.KubeletConfigDir), err)
+	_, err = credentials.ReadPlugins(c.CredentialConfig, c.CredentialBinDir)
+	note(c.CredentialConfig, err)
+	note("a file for logs-forward", c.Logs.Forward.Check())
+	for _, err := range c.listRefusedStaticPods(ctx) {
+		path, _, _ := strings.Cut(err.Error(), ": ")
+		note("a static pod of "+path, err)
+	}
+	if c.worker {
+		return lines
+	}
+	_, err = c.readSchedulerFile()
+	note(c.SchedulerConfig, err)
+	if c.AuthenticationConfig != "" {
+		note(c.AuthenticationConfig, (&apiserver.Config{AuthenticationFile: c.AuthenticationConfig}).CheckFiles(ctx))
+	}
+	if c.AuthorizationConfig != "" {
+		note(c.AuthorizationConfig, (&apiserver.Config{AuthorizationFile: c.AuthorizationConfig}).CheckFiles(ctx))
+	}
+	return lines
+}
+
+// watchFiles tells report which of the administrator's files are not used, or nil, whenever that
+// changes, until ctx ends. While all is well it reads them only after one has changed.
+func watchFiles(ctx context.Context, c Config, report func(error)) error {
+	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // listRefusedFiles tells
+	paths := append(listYAMLFiles(c), c.KubeletConfigDir, k.settings.StaticPodPath, findLoginsFile(c),
+		c.Logs.Forward.CAFile, c.Logs.Forward.HeadersFile, filepath.Join(c.DataDir, registryDir))
+	var stamps []string
+	for said := ""; ; {
+		if now := stampFiles(paths, 2); said != "" || !slices.Equal(now, stamps) {
+			stamps = now
+			switch text := strings.Join(append(listRefusedFiles(ctx, c), listUnusedFiles(ctx, c)...), "; "); {
+			case text == said || ctx.Err() != nil:
+			case text == "":
+				said = ""
+				report(nil)
+			default:
+				said = text
+				report(errors.New(text))
+			}
+		}
+		if sleep.For(ctx, filesPeriod) != nil {
+			return nil //nolint:nilerr // ctx has ended
+		}
+	}
+}
+
+// stampFiles returns a text for each path, and for each down to depth below it, that changes with the file.
+func stampFiles(paths []string, depth int) (stamps []string) {
+	for _, path := range paths {
+		info, err := os.Stat(path)
+		if err != nil {
+			stamps = append(stamps, err.Error())
+			continue
+		}
+		stamps = append(stamps, fmt.Sprintln(path, info.Size(), info.ModTime().UnixNano()))
+		if !info.IsDir() || depth == 0 {
+			continue
+		}
+		entries, _ := os.ReadDir(path) // who reads it tells
+		for _, e := range entries {
+			stamps = append(stamps, stampFiles([]string{filepath.Join(path, e.Name())}, depth-1)...)
+		}
+	}
+	return stamps
+}

@@ -1,0 +1,77 @@
+package daemon
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"skein.dev/skein/internal/userfile"
+)
+
+func TestFilesThatAreNotUsedAreOnTheNodeUntilTheyAreMended(t *testing.T) {
+	c := DefaultConfig()
+	c.DataDir, c.StateDir, c.ManifestsDir = t.TempDir(), "/run/none", ""
+	write := func(name, text string) {
+		path := filepath.Join(c.DataDir, name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const kubelet = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n"
+	const policy = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n- level: None\n"
+	mend := func() {
+		write("kubelet.yaml", kubelet)
+		write("audit.yaml", policy)
+		write("registry/a.example/hosts.toml", `server = "http://127.0.0.1:9"`)
+		write("kubelet/config.json", "\ufeff{}")
+	}
+	mend()
+	c.KubeletConfig, c.API.Audit.PolicyFile = filepath.Join(c.DataDir, "kubelet.yaml"), filepath.Join(c.DataDir, "audit.yaml")
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		var watch sync.WaitGroup
+		defer watch.Wait()
+		defer cancel()
+		troubles := newTroubles()
+		watch.Go(func() { _ = watchFiles(ctx, c, troubles.reporterFor(unusedFiles)) })
+		look := func() (message string) {
+			time.Sleep(filesPeriod)
+			synctest.Wait()
+			for _, condition := range troubles.nodeConditions(time.Now()) {
+				if condition.Status == corev1.ConditionTrue && condition.Type != userfile.NotUsedCondition {
+					t.Errorf("the peer is not healthy: %v", condition)
+				} else if condition.Status == corev1.ConditionTrue {
+					message = condition.Message
+				}
+			}
+			return message
+		}
+		if got := look(); got != "" {
+			t.Errorf("good files: got %q", got)
+		}
+		write("kubelet.yaml", kubelet+"maxPods: hunter2\n---\nmaxPods: 5\n")
+		write("audit.yaml", policy+"  resource: []\n")
+		write("registry/a.example/hosts.toml", "[host.http://a]")
+		write("kubelet/config.json", "hunter2")
+		got := look()
+		for _, want := range []string{"kubelet.yaml is refused", "kubelet.yaml: line 5: only the first", `"rules[0].resource"`, "hosts.toml: line 1", "config.json: "} {
+			if !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
+				t.Errorf("got %q, want %q and no value", got, want)
+			}
+		}
+		mend()
+		if got := look(); got != "" {
+			t.Errorf("mended files: got %q", got)
+		}
+	})
+}
