@@ -32,11 +32,13 @@ func TestFilesThatAreNotUsedAreOnTheNodeUntilTheyAreMended(t *testing.T) {
 	mend := func() {
 		write("kubelet.yaml", kubelet)
 		write("audit.yaml", policy)
+		write("headers", "A: b\r\n")
 		write("registry/a.example/hosts.toml", `server = "http://127.0.0.1:9"`)
 		write("kubelet/config.json", "\ufeff{}")
 	}
 	mend()
 	c.KubeletConfig, c.API.Audit.PolicyFile = filepath.Join(c.DataDir, "kubelet.yaml"), filepath.Join(c.DataDir, "audit.yaml")
+	c.Logs.Forward.URL, c.Logs.Forward.HeadersFile = "http://127.0.0.1:9", filepath.Join(c.DataDir, "headers")
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var watch sync.WaitGroup
@@ -63,8 +65,9 @@ func TestFilesThatAreNotUsedAreOnTheNodeUntilTheyAreMended(t *testing.T) {
 		write("audit.yaml", policy+"  resource: []\n")
 		write("registry/a.example/hosts.toml", "[host.http://a]")
 		write("kubelet/config.json", "hunter2")
+		write("headers", "\ufeffA: hunter2")
 		got := look()
-		for _, want := range []string{"kubelet.yaml is refused", "kubelet.yaml: line 5: only the first", `"rules[0].resource"`, "hosts.toml: line 1", "config.json: "} {
+		for _, want := range []string{"kubelet.yaml is refused", "kubelet.yaml: line 5: only the first", `"rules[0].resource"`, "hosts.toml: line 1", "config.json: ", "headers: it has a byte"} {
 			if !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
 				t.Errorf("got %q, want %q and no value", got, want)
 			}

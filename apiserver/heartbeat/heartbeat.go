@@ -19,6 +19,7 @@ import (
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/apiserver/objects"
 	"skein.dev/skein/apiserver/storage"
+	"skein.dev/skein/internal/userfile"
 )
 
 // Heartbeats knows by the membership which peers live.
@@ -89,7 +90,7 @@ func (h *Heartbeats) overlayLeaseRenewals() func(runtime.Object) (runtime.Object
 func hasPeerHeartbeat(t corev1.NodeConditionType) bool {
 	return slices.Contains([]corev1.NodeConditionType{
 		corev1.NodeReady, corev1.NodeMemoryPressure, corev1.NodeDiskPressure, corev1.NodePIDPressure,
-		corev1.NodeNetworkUnavailable, status.PartsFailing,
+		corev1.NodeNetworkUnavailable, status.PartsFailing, userfile.NotUsedCondition,
 	}, t)
 }
 
