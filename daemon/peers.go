@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -26,7 +25,7 @@ func newPeerClient(cfg *rest.Config) (peerClient, error) {
 		return nil, fmt.Errorf("register %s: %w", v1alpha1.SchemeGroupVersion, err)
 	}
 	cfg = rest.CopyConfig(cfg)
-	cfg.UserAgent = cmp.Or(cfg.UserAgent, "skein/membership") // the API lets no other program change who a peer is
+	cfg.UserAgent = "skein/membership" // whatever this program's file is called: the API lets no other change who a peer is
 	gv := v1alpha1.SchemeGroupVersion
 	cfg.GroupVersion, cfg.APIPath = &gv, "/apis"
 	cfg.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()

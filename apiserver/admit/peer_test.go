@@ -145,6 +145,17 @@ func TestToolsCannotChangeWhoAPeerIs(t *testing.T) {
 	expectVerdict(t, "created without a field manager", err, "`skein join`")
 }
 
+// An older version names no program when it writes a Peer through another peer, so package http names itself.
+func TestAPeerOfAnOlderVersionCanLeaveAndComeBackAsANewServer(t *testing.T) {
+	cfg := rest.CopyConfig(startMesh(t).AdminConfig(t))
+	cfg.UserAgent = "Go-http-client/2.0"
+	older := dynamic.NewForConfigOrDie(cfg).Resource(meshv1.SchemeGroupVersion.WithResource("peers"))
+	for _, patch := range []string{`{"spec":{"serverID":"next"}}`, `{"spec":{"leaving":true}}`} {
+		_, err := older.Patch(t.Context(), "a", types.MergePatchType, []byte(patch), metav1.PatchOptions{})
+		expectVerdict(t, patch, err, "")
+	}
+}
+
 func TestTheNodeOfAPeerThatIsReadyCannotBeDeleted(t *testing.T) {
 	m, ctx := startMesh(t), t.Context()
 	nodes := m.Admin.CoreV1().Nodes()
