@@ -8,8 +8,9 @@ import (
 
 // From ioprio_set(2).
 const (
-	ioprioWhoThread = 1
-	ioprioRealTime  = 1<<13 | 4 // the class, and its middle level
+	ioprioWhoThread  = 1
+	ioprioFirstClass = 1 << 13              // real time
+	ioprioRealTime   = ioprioFirstClass | 4 // its middle level
 )
 
 // runWithIOPriority has the disk serve what do writes before the requests of pods, where its
@@ -26,5 +27,8 @@ func runWithIOPriority(do func() error) error {
 }
 
 func setIOPriority(priority uintptr) {
+	if priority < ioprioFirstClass {
+		priority = 0 // old kernels report "no class" with a level, which they refuse to set
+	}
 	_, _, _ = unix.RawSyscall(unix.SYS_IOPRIO_SET, ioprioWhoThread, 0, priority)
 }

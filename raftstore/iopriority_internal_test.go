@@ -24,4 +24,11 @@ func TestOnlyTheSyncOfTheLogHasPriorityAtTheDisk(t *testing.T) {
 	if after := read(); during != ioprioRealTime || after != before {
 		t.Errorf("priorities before, during and after: %#x, %#x, %#x", before, during, after)
 	}
+
+	const unsetOnOldKernels = 4 // they report it, and no kernel takes it
+	setIOPriority(ioprioRealTime)
+	defer setIOPriority(before)
+	if setIOPriority(unsetOnOldKernels); read() == ioprioRealTime {
+		t.Error("a thread that had no priority keeps that of the log")
+	}
 }
