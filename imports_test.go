@@ -32,7 +32,7 @@ var allowed = map[string][]string{
 	"ingress":     {"api"},
 	"dnsaddon":    {"api", "internal"}, // internal: the reader of users' files
 	"localdisk":   {"api", "internal"},
-	"logs":        {"api"},
+	"logs":        {"api", "internal"}, // internal: the reader of users' files
 	"upgrade":     {"api"},
 	"backup":      {"api"},
 	"monitor":     {"api"},

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -61,9 +60,6 @@ func listUnusedFiles(ctx context.Context, c Config) (lines []string) {
 	}
 	if c.APIOnly() {
 		return lines
-	}
-	if raw, err := os.ReadFile(c.Logs.Forward.HeadersFile); err == nil && bytes.ContainsAny(raw, "\ufeff\x00") { // the forwarder reads it as it is
-		lines = append(lines, c.Logs.Forward.HeadersFile+": it has a byte order mark or is in UTF-16, so no log is forwarded: save it as plain UTF-8")
 	}
 	text, err := userfile.Read(findLoginsFile(c))
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) && json.Unmarshal(text, new(credentials.DockerConfig)) != nil {

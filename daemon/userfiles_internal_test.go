@@ -65,9 +65,8 @@ func TestFilesThatAreNotUsedAreOnTheNodeUntilTheyAreMended(t *testing.T) {
 		write("audit.yaml", policy+"  resource: []\n")
 		write("registry/a.example/hosts.toml", "[host.http://a]")
 		write("kubelet/config.json", "hunter2")
-		write("headers", "\ufeffA: hunter2")
 		got := look()
-		for _, want := range []string{"kubelet.yaml is refused", "kubelet.yaml: line 5: only the first", `"rules[0].resource"`, "hosts.toml: line 1", "config.json: ", "headers: it has a byte"} {
+		for _, want := range []string{"kubelet.yaml is refused", "kubelet.yaml: line 5: only the first", `"rules[0].resource"`, "hosts.toml: line 1", "config.json: "} {
 			if !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
 				t.Errorf("got %q, want %q and no value", got, want)
 			}

@@ -13,7 +13,6 @@ import (
 	"log/slog"
 	"math"
 	"net/url"
-	"os"
 	"slices"
 	"strconv"
 	"time"
@@ -22,6 +21,7 @@ import (
 	"skein.dev/skein/api/logsearch"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/userfile"
 	"skein.dev/skein/logs/record"
 	"skein.dev/skein/logs/store"
 )
@@ -96,7 +96,7 @@ func (t Target) newSender(host member.Name) (sender, error) {
 	}
 	secure := &tls.Config{MinVersion: tls.VersionTLS12}
 	if t.CAFile != "" {
-		pem, err := os.ReadFile(t.CAFile)
+		pem, err := userfile.Read(t.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("logs-forward-ca-file: %w", err)
 		}

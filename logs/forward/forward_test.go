@@ -131,7 +131,7 @@ func TestOTLPGetsLaterWhatItCouldNotTake(t *testing.T) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}))
 	t.Cleanup(receiver.Close)
-	start(t, forward.Target{URL: receiver.URL, CAFile: writeCA(t, receiver), HeadersFile: writeFile(t, []byte("Authorization: Bearer x\n"))})
+	start(t, forward.Target{URL: receiver.URL, CAFile: writeCA(t, receiver), HeadersFile: writeFile(t, []byte("\ufeffAuthorization: Bearer x\r\n"))})
 	var data logspb.LogsData
 	must(t, proto.Unmarshal(<-bodies, &data))
 	var got []string

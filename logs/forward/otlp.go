@@ -9,7 +9,6 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +18,7 @@ import (
 	resourcepb "go.opentelemetry.io/proto/otlp/resource/v1"
 	"google.golang.org/protobuf/proto"
 
+	"skein.dev/skein/internal/userfile"
 	"skein.dev/skein/logs/record"
 )
 
@@ -44,7 +44,7 @@ func readHeaders(path string) (http.Header, error) {
 	if path == "" {
 		return headers, nil
 	}
-	text, err := os.ReadFile(path)
+	text, err := userfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("logs-forward-headers-file: %w", err)
 	}
