@@ -202,7 +202,7 @@ func (s *Server) serveListener(ctx context.Context) error {
 			_ = srv.Close()
 		}
 	})
-	err := srv.ServeTLS(s.cfg.Listener, "", "")
+	err := srv.ServeTLS(fairness.PaceConnections(s.cfg.Listener), "", "")
 	if ctx.Err() == nil {
 		return fmt.Errorf("serve api: %w", err)
 	}

@@ -3,6 +3,7 @@ package fairness
 import (
 	"context"
 	"fmt"
+	"strconv"
 
 	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -73,7 +74,8 @@ func defaultFlowSchemas() map[string]*flowcontrolv1.FlowSchema {
 // isAutoUpdateEnabled reports whether an object follows the version of the server: users
 // take one over by setting the annotation to false.
 func isAutoUpdateEnabled(m *metav1.ObjectMeta) bool {
-	return m.Annotations[flowcontrolv1.AutoUpdateAnnotationKey] == "true"
+	enabled, _ := strconv.ParseBool(m.Annotations[flowcontrolv1.AutoUpdateAnnotationKey]) // what cannot be read is the user's
+	return enabled
 }
 
 // ensureFlows creates what is missing and restores what is not taken over.
