@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"os"
+	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,6 +35,7 @@ import (
 	"skein.dev/skein/api/member/membertest"
 	"skein.dev/skein/ingress"
 	"skein.dev/skein/ingress/dataplane"
+	"skein.dev/skein/network/nstest"
 )
 
 // machine runs a Server; its ports are on the loopback.
@@ -299,16 +301,31 @@ func TestRequestsReachPods(t *testing.T) {
 }
 
 // Every tenant may write a Service of type ExternalName, and the request comes from the machine.
-func TestAnExternalNameLeadsToNoAddressOfTheCluster(t *testing.T) {
-	var outside string
-	all, err := net.InterfaceAddrs()
-	if err != nil {
-		t.Fatal(err)
+// runInOwnNetwork runs the test again in a process whose network has only the loopback, with this further address.
+// It returns false in that process.
+func runInOwnNetwork(t *testing.T, address string) bool {
+	t.Helper()
+	const inside = "SKEIN_TEST_OWN_NETWORK"
+	if os.Getenv(inside) != "" {
+		return false
 	}
-	for _, a := range all {
-		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().Is4() && p.Addr().IsGlobalUnicast() {
-			outside = p.Addr().String()
+	network := nstest.New(t)
+	network.Address(t, "lo", address+"/32")
+	network.Do(t, func() error {
+		cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), inside+"=1")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
 		}
+		return nil
+	})
+	return true
+}
+
+func TestAnExternalNameLeadsToNoAddressOfTheCluster(t *testing.T) {
+	const outside = "203.0.113.7"
+	if runInOwnNetwork(t, outside) {
+		return
 	}
 	lead := func(name, to string) []runtime.Object {
 		_, port, _ := net.SplitHostPort(startServer(t, to))
@@ -320,15 +337,10 @@ func TestAnExternalNameLeadsToNoAddressOfTheCluster(t *testing.T) {
 		}}
 	}
 	objects := append(lead("number", "127.0.0.1"), lead("name", "localhost")...)
-	if outside != "" {
-		objects = append(objects, lead("outside", outside)...)
-	}
+	objects = append(objects, lead("outside", outside)...)
 	m := startMachine(t, objects...)
 	for _, url := range []string{"http://number.example/", "http://name.example/"} {
 		m.becomes(t, url, http.StatusBadGateway, http.StatusText(http.StatusBadGateway))
-	}
-	if outside == "" {
-		t.Skip("this machine has no address but the loopback")
 	}
 	m.becomes(t, "http://outside.example/", 200, "outside.example/ body for 127.0.0.1 upgrade=")
 	// The kernel would lead it to the pods of the Service, past their NetworkPolicies.

@@ -18,7 +18,14 @@ import (
 // authTimeout is how long the server of an auth-url may take, unless the Ingress has a proxy-read-timeout.
 const authTimeout = time.Minute
 
-var errNoAuthRule = errors.New("no Ingress of the same host serves it")
+// maxAuthHeader bounds the bytes of the headers that are set for that server: each may repeat the client's many times.
+const maxAuthHeader = 8 * maxHeader
+
+var (
+	errNoAuthRule = errors.New("no Ingress of the same host serves it, or those of several namespaces do")
+	errAuthDots   = errors.New(`its path has ".."`)
+	errAuthHeader = errors.New("the headers for it are too large")
+)
 
 // verdict is the answer of an auth-url. As an http.ResponseWriter it drops the body.
 type verdict struct {
@@ -83,7 +90,10 @@ func (h *handler) checkWithServer(w http.ResponseWriter, r *http.Request, c *cal
 // machine; so a host that these very Ingresses serve is asked by its rule, with the rights of the client.
 func (h *handler) askServer(ctx context.Context, c *call) (*verdict, error) {
 	a := c.Options.Access.Server
-	r := newAuthRequest(ctx, c)
+	r, err := newAuthRequest(ctx, c)
+	if err != nil {
+		return nil, err
+	}
 	v := route.Visit{Request: r, Client: c.visit.Client, Scheme: c.Expand(a.Scheme, c.visit), Host: cmp.Or(a.Backend.Host, c.visit.Host), Port: ingressclass.HTTPPort}
 	if v.Scheme == "https" {
 		v.Port = ingressclass.HTTPSPort
@@ -114,8 +124,11 @@ func (h *handler) askServer(ctx context.Context, c *call) (*verdict, error) {
 }
 
 // newAuthRequest returns the request for the server of an auth-url: the client's headers, and no body.
-func newAuthRequest(ctx context.Context, c *call) *http.Request {
-	a, from := c.Options.Access.Server, c.visit.Request
+func newAuthRequest(ctx context.Context, c *call) (*http.Request, error) {
+	a, from, target := c.Options.Access.Server, c.visit.Request, c.FindAuthTarget(c.visit)
+	if target == nil {
+		return nil, errAuthDots
+	}
 	told := &call{Rule: c.Rule, vouched: c.vouched.Clone()}
 	for _, name := range []string{
 		"Connection", "Keep-Alive", "Proxy-Authorization", "Proxy-Connection", "Te", "Upgrade", "Http2-Settings", "Expect", "Content-Length", "Host",
@@ -124,17 +137,22 @@ func newAuthRequest(ctx context.Context, c *call) *http.Request {
 		told.vouch(name)
 	}
 	told.vouch("User-Agent", from.UserAgent()) // else package http names itself
+	size := 0
 	for _, f := range a.Headers {
-		if value := c.Expand(f.Value, c.visit); value != "" {
+		value := c.Expand(f.Value, c.visit)
+		if size += len(value); size > maxAuthHeader {
+			return nil, errAuthHeader
+		}
+		if value != "" {
 			told.vouch(f.Name, value)
 		} else {
 			told.vouch(f.Name)
 		}
 	}
 	told.vouch("X-Sent-From", route.SentFrom)
-	r := &http.Request{Method: a.Method, URL: c.FindAuthTarget(c.visit), Header: from.Header.Clone(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, TLS: from.TLS}
+	r := &http.Request{Method: a.Method, URL: target, Header: from.Header.Clone(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, TLS: from.TLS}
 	told.replaceClaims(r.Header)
-	return r.WithContext(ctx)
+	return r.WithContext(ctx), nil
 }
 
 // passCookies adds those of the auth-url's server to the pod's answer, as nginx's add_header does.

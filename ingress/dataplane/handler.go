@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -14,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/net/http/httpguts"
 
 	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/ingress/route"
@@ -60,6 +63,7 @@ func (b *buffers) Put(one []byte) { b.pool.Put((*buffer)(one)) }
 
 // serveRequest answers a request that has come to a port.
 func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *servedPort) {
+	r.URL.Path = cmp.Or(r.URL.Path, "/") // of "GET http://host": rules must see what the pod gets
 	visit, known := port.proxies.FindClient(newVisit(r, port.Number))
 	c := &call{visit: visit, targets: port.targets}
 	if h.accessLog != nil {
@@ -146,6 +150,8 @@ func findTable(w http.ResponseWriter, r *http.Request, port *route.Port, host st
 	switch l := port.FindListener(host); {
 	case r.URL.Opaque != "": // as "x:http://host/path": rules would see no path, and the pod that one
 		refuseRequest(w, r, "the request's target is no path", http.StatusBadRequest)
+	case !isHost(r.Host):
+		refuseRequest(w, r, "the request's host is no name or address with an optional port", http.StatusBadRequest)
 	case l == nil || l.Closed:
 		refuseRequest(w, r, "no listener serves "+host, http.StatusNotFound)
 	case r.TLS != nil && (l != port.FindListener(r.TLS.ServerName) || l.Protocol != route.HTTPS): // RFC 9110, 7.4
@@ -207,6 +213,13 @@ func (h *handler) answerRedirect(w http.ResponseWriter, c *call) bool {
 		w.WriteHeader(code)
 	}
 	return code != 0
+}
+
+// isHost reports whether a Host header can stand in a URL. HTTP/2 lets "host:80/public?" in, by which
+// the server of an auth-url would judge another path than the pod gets.
+func isHost(host string) bool {
+	_, port, _ := net.SplitHostPort(host) // it may have none
+	return httpguts.ValidHostHeader(host) && strings.Trim(port, "0123456789") == ""
 }
 
 // nameHost returns the name in a Host header, which may have a port.

@@ -123,10 +123,11 @@ func (g *guardReader) readAuthSnippet() (out []Field) {
 	return out
 }
 
-// FindAuthTarget returns the path and query by which the rule's [AuthServer] is asked.
+// FindAuthTarget returns the path and query by which the rule's [AuthServer] is asked; nil: a variable has put
+// ".." into the path.
 func (r *Rule) FindAuthTarget(v Visit) *url.URL {
 	path, query, _ := strings.Cut(r.Expand(r.Options.Access.Server.Target, v), "?")
-	return newTarget("/"+strings.TrimPrefix(path, "/"), query)
+	return newExpandedTarget(path, query)
 }
 
 // FindAuthRule returns the rule that serves a request to the [AuthServer] of guarded; nil: there is none. A rule
@@ -136,9 +137,31 @@ func (t *Table) FindAuthRule(guarded *Rule, host string, r *http.Request) *Rule 
 	if found == nil || found.fallback || own && found.host != guarded.host || !own && found.host == "" {
 		return nil
 	}
+	if found.Owner.Namespace == guarded.Owner.Namespace {
+		return found
+	}
 	// Else a tenant could borrow the address or the certificate of its visitors.
-	if a := &found.Options.Access; !own && found.Owner.Namespace != guarded.Owner.Namespace && (len(a.Allowed) > 0 || a.Certificate != nil) {
+	if a := &found.Options.Access; !own && (len(a.Allowed) > 0 || a.Certificate != nil) || t.isContested(found, host, r, own) {
 		return nil
 	}
 	return found
+}
+
+// isContested reports whether a rule takes the request to an [AuthServer] from one of another namespace, which may be
+// the real server's. Age does not tell: an old Ingress can be edited. A rule for all paths is taken for a site, not for
+// the server, on the guarded host itself and on a wildcard.
+func (t *Table) isContested(found *Rule, host string, r *http.Request, own bool) bool {
+	path := mergeSlashes(r.URL.Path)
+	for name := range t.listNames(host) {
+		if name != found.host && (own || name == "") { // FindAuthRule would not take its rules
+			continue
+		}
+		for _, rival := range t.byHost[name] {
+			isSite := rival.fallback || rival.Options.Access.Server != nil || (own || name != found.host) && rival.Match.Path.matches("/")
+			if !isSite && rival.Owner.Namespace != found.Owner.Namespace && rival.Match.matches(r, path) {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -45,35 +45,44 @@ func NewTable(all []*networkingv1.Ingress) *Table {
 func (t *Table) addRules(i *networkingv1.Ingress, regex regexHosts) {
 	options := readOptions(i)
 	filters := Filters{Host: readText(i, "upstream-vhost"), CORS: readCORS(i)}
-	add := func(host string, b *networkingv1.IngressBackend, path Path, fallback bool) {
+	add := func(host string, b *networkingv1.IngressBackend, path Path, reserved *Path, fallback bool) {
 		if b == nil || b.Service == nil {
 			return // a resource as the backend is for controllers that know it
 		}
 		r := &Rule{
 			Owner:    Owner{KindIngress, types.NamespacedName{Namespace: i.Namespace, Name: i.Name}, i.UID},
 			Backends: []Backend{{Service: types.NamespacedName{Namespace: i.Namespace, Name: b.Service.Name}, Port: b.Service.Port, Weight: 1, Filters: filters}},
-			Match:    Match{Path: path}, Options: options.forPath(i, path), host: strings.ToLower(host), fallback: fallback,
+			Match:    Match{Path: path}, Options: options.forPath(i, path), host: strings.ToLower(host), reserved: reserved, fallback: fallback,
 		}
 		t.Add(r.host, r)
 		if fallback && t.fallback == nil {
 			t.fallback = r
 		}
 	}
-	var patterns Patterns
+	var patterns, lent Patterns // what others ask for must not use up the room for its own
 	for _, r := range i.Spec.Rules {
 		if r.HTTP == nil || len(r.HTTP.Paths) == 0 {
 			continue
 		}
 		for _, p := range r.HTTP.Paths {
-			m, _ := readPath(p, regex.holdFor(r.Host, i.Namespace, !options.Access.isOpen()), &patterns) // ListUnserved tells
-			add(r.Host, &p.Backend, m, false)
+			own := regex.holdFor(r.Host, i.Namespace)
+			m, err := readPath(p, own, &patterns) // ListUnserved tells
+			var reserved *Path
+			switch {
+			case options.Access.isOpen():
+			case err != nil:
+				reserved = readReserved(p, &patterns)
+			case !own && len(regex[strings.ToLower(r.Host)]) > 0:
+				reserved = readReserved(p, &lent)
+			}
+			add(r.Host, &p.Backend, m, reserved, false)
 		}
 		if options.AppRoot != "" && readCanary(i) == nil { // it is for the host, whatever paths the Ingress has
-			add(r.Host, &r.HTTP.Paths[0].Backend, Path{Text: "/", Exact: true}, false)
+			add(r.Host, &r.HTTP.Paths[0].Backend, Path{Text: "/", Exact: true}, nil, false)
 		}
 	}
 	for _, host := range listHosts(i) {
-		add(host, i.Spec.DefaultBackend, Path{}, true)
+		add(host, i.Spec.DefaultBackend, Path{}, nil, true)
 		t.addClientCheck(host, i.Namespace, options.Access.Certificate)
 	}
 }

@@ -123,7 +123,7 @@ func ListUnserved(i *networkingv1.Ingress) (out []string) {
 			continue
 		}
 		for _, p := range r.HTTP.Paths {
-			if _, err := readPath(p, regex.holdFor(r.Host, i.Namespace, false), &patterns); err != nil {
+			if _, err := readPath(p, regex.holdFor(r.Host, i.Namespace), &patterns); err != nil {
 				out = append(out, r.Host+p.Path+" "+err.Error())
 			} else if p.Backend.Service == nil {
 				out = append(out, r.Host+p.Path+" has a backend that is no Service")

@@ -87,11 +87,26 @@ func findRegexHosts(all ...*networkingv1.Ingress) regexHosts {
 	return found
 }
 
-// holdFor reports whether the paths of an Ingress are regular expressions. These match more, so another namespace
-// makes them so only where that widens a guard, and no way around one.
-func (all regexHosts) holdFor(host, namespace string, guarded bool) bool {
-	asking := all[strings.ToLower(host)]
-	return asking[namespace] || guarded && len(asking) > 0
+// holdFor reports whether the paths of a namespace are regular expressions. Another namespace does not make them
+// so: they would lead other requests to its pods, and might not match their own text.
+func (all regexHosts) holdFor(host, namespace string) bool {
+	return all[strings.ToLower(host)][namespace]
+}
+
+// readReserved returns what a guard's path would match in ingress-nginx, on a host with regular expressions. Of an
+// expression that cannot be used that is all which begins with its plain text.
+func readReserved(p networkingv1.HTTPIngressPath, patterns *Patterns) *Path {
+	m, err := readPath(p, true, patterns)
+	if err == nil {
+		return &m
+	}
+	end := strings.IndexAny(p.Path, `\.+*?()|[]{}^$`) // else it would not have been compiled
+	if strings.Contains(p.Path, "|/") {
+		end = 0
+	} else if strings.IndexByte("*?{", p.Path[end]) >= 0 { // the character before it may be missing
+		end--
+	}
+	return &Path{Text: p.Path[:max(end, 0)], partial: true, caseless: true}
 }
 
 // readRewrite returns the rewrite-target for a path; empty: requests keep theirs.
@@ -103,10 +118,11 @@ func readRewrite(i *networkingv1.Ingress, path string) string {
 }
 
 // hasDots reports whether a path has a part "." or "..". Clients resolve them before they ask; a
-// pod that does it later would answer for another path than the one that was looked up.
+// pod that does it later would answer for another path than the one that was looked up. Servers on
+// Windows end a part also at a backslash, and those of Java leave out what follows ";" in it.
 func hasDots(path string) bool {
-	for part := range strings.SplitSeq(path, "/") {
-		if part == "." || part == ".." {
+	for part := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' || r == '\\' }) {
+		if part, _, _ = strings.Cut(part, ";"); part == "." || part == ".." {
 			return true
 		}
 	}

@@ -28,6 +28,7 @@ type Rule struct {
 	Options  Options
 
 	host     string  // as an Ingress has it
+	reserved *Path   // what its guard was meant for beyond Match: no later rule gets that; may be nil
 	fallback bool    // the default backend of an Ingress: after all others
 	canary   *canary // nil: only weights choose between the backends
 }

@@ -56,6 +56,9 @@ func (t *Table) Find(host string, r *http.Request) *Rule {
 			if rule.Match.matches(r, path) {
 				return rule
 			}
+			if rule.reserved != nil && rule.reserved.matches(path) {
+				return nil
+			}
 		}
 	}
 	return t.fallback

@@ -105,9 +105,44 @@ func TestAnotherNamespaceWidensGuardsButNoWayAroundThem(t *testing.T) {
 	guarded.Annotations["nginx.ingress.kubernetes.io/allowlist-source-range"] = "10.0.0.0/8"
 	theirs.Namespace, theirs.Annotations["nginx.ingress.kubernetes.io/use-regex"] = "other", "true"
 	table := route.NewTable([]*networkingv1.Ingress{guarded, theirs, newIngress("open", "a.example", path{prefix, "/pub", "open"})})
-	for at, want := range map[string]string{"/pub/a": "open", "/publish": "guarded", "/x/ADMIN": "admin"} {
-		if got := table.Find("a.example", get(at)).Backends[0].Service.Name; got != want {
-			t.Errorf("%s goes to %s, want %s", at, got, want)
+	for at, want := range map[string]string{"/pub/a": "open", "/publish": "guarded", "/x/admin": "admin", "/x/ADMIN": ""} {
+		got := ""
+		if r := table.Find("a.example", get(at)); r != nil {
+			got = r.Backends[0].Service.Name
+		}
+		if got != want {
+			t.Errorf("%s goes to %q, want %q", at, got, want)
+		}
+	}
+}
+
+func TestNoThirdNamespaceStandsInForALoginServer(t *testing.T) {
+	t.Parallel()
+	place := func(namespace, host, at string) *networkingv1.Ingress {
+		i := newIngress(host+at, host, path{prefix, at, "web"})
+		i.Namespace = namespace
+		return i
+	}
+	shop := place("ns", "shop.test", "/")
+	shop.Annotations["nginx.ingress.kubernetes.io/auth-url"] = "https://login.example/oauth2/auth"
+	for _, c := range []struct {
+		rule, want string
+		two        *networkingv1.Ingress
+		host, path string
+	}{
+		{"a longer path", "", place("other", "login.example", "/oauth2/auth"), "login.example", "/"},
+		{"the same path", "", place("other", "login.example", "/oauth2"), "login.example", "/oauth2"},
+		{"a closer host", "", place("other", "login.example", "/"), "*.example", "/oauth2"},
+		{"another path", "sso", place("other", "login.example", "/else"), "login.example", "/"},
+		{"a site for all hosts", "sso", place("other", "*.example", "/"), "login.example", "/"},
+		{"the guarded namespace", "ns", place("ns", "login.example", "/oauth2"), "login.example", "/"},
+	} {
+		table, got := route.NewTable([]*networkingv1.Ingress{shop, place("sso", c.host, c.path), c.two}), ""
+		if r := table.FindAuthRule(table.Find("shop.test", get("/")), "login.example", get("/oauth2/auth")); r != nil {
+			got = r.Owner.Namespace
+		}
+		if got != c.want {
+			t.Errorf("%s: namespace %q is asked, want %q", c.rule, got, c.want)
 		}
 	}
 }

@@ -58,16 +58,21 @@ func newTarget(path, query string) *url.URL {
 	return u
 }
 
+// newExpandedTarget is like newTarget for what variables have made; nil: the path has "..".
+func newExpandedTarget(path, query string) *url.URL {
+	to := newTarget("/"+strings.TrimPrefix(path, "/"), query)
+	if hasDots(to.Path) {
+		return nil
+	}
+	return to
+}
+
 // FindTarget returns the path and query by which a backend of the rule is asked; nil: the rewritten path
 // has "..", and could leave what the rule shows.
 func (r *Rule) FindTarget(v Visit, b *Backend) *url.URL {
 	from := v.Request.URL
 	if r.Options.rewrite != "" {
-		path, query := r.rewriteTarget(v)
-		if to := newTarget("/"+strings.TrimPrefix(path, "/"), query); !hasDots(to.Path) {
-			return to
-		}
-		return nil
+		return newExpandedTarget(r.rewriteTarget(v))
 	}
 	to := newTarget(rawPath(from), from.RawQuery)
 	to.ForceQuery = from.ForceQuery
