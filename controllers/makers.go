@@ -150,7 +150,7 @@ func (c *Config) listMakers() []maker {
 		{name: "service-lb-controller", account: "service-controller", make: func(a Access) (run.Controller, error) {
 			return loadbalancer.New(a.Kit, c.Members, c.servesAll("addresspools.mesh.skein.dev"))
 		}},
-		{name: "external-ip-controller", account: "service-controller", make: func(a Access) (run.Controller, error) {
+		{name: externalIPs, account: "service-controller", make: func(a Access) (run.Controller, error) {
 			return loadbalancer.NewExternal(a.Kit, c.Members)
 		}},
 		{name: "ingress-status-controller", account: "ingress-status-controller", make: adaptKitConstructor(loadbalancer.NewIngress)},

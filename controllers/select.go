@@ -49,8 +49,10 @@ func (s Selection) Runs(name string) bool {
 	switch {
 	case s.on[name]:
 		return true
-	case s.off[name], s.onlyNamed:
+	case s.off[name]:
 		return false
+	case s.onlyNamed: // lists from before it existed cannot name it, and their externalIPs must go on working
+		return name == externalIPs && len(s.on) > 0
 	default:
 		return !slices.Contains(offByDefault(), name)
 	}
@@ -58,6 +60,9 @@ func (s Selection) Runs(name string) bool {
 
 // LoadBalancers names the controller that gives Services addresses of the mesh's own.
 const LoadBalancers = "service-lb-controller"
+
+// externalIPs names the controller without which externalIPs do not get a machine's ports 80 and 443.
+const externalIPs = "external-ip-controller"
 
 // DisableUnlessNamed takes a controller out of those that "*" stands for. s comes from [Select].
 func (s Selection) DisableUnlessNamed(name string) { s.off[name] = !s.on[name] }
@@ -170,7 +175,7 @@ func controllerNames() [][]string {
 		{"volumeattributesclass-protection-controller"},
 		{"networkpolicy-selector-controller"},  // ours alone
 		{"ingress-status-controller"},          // likewise
-		{"external-ip-controller"},             // likewise
+		{externalIPs},                          // likewise
 		{"service-lb-controller", "service"},   // upstream: the cloud's
 		{"vertical-pod-autoscaler-controller"}, // upstream: programs of their own
 		{"cluster-autoscaler-controller"},      // likewise

@@ -15,8 +15,8 @@ func TestControllersAreSelectedAsUpstream(t *testing.T) {
 		"*,token-cleaner-controller": {"job-controller": true, "token-cleaner-controller": true},
 		"*,-job-controller":          {"job-controller": false, "cronjob-controller": true},
 		"-job,*":                     {"job-controller": false, "cronjob-controller": true},
-		"job":                        {"job-controller": true, "cronjob-controller": false},
-		"-job":                       {"job-controller": false, "cronjob-controller": false},
+		"job":                        {"job-controller": true, "cronjob-controller": false, "external-ip-controller": true},
+		"-job":                       {"job-controller": false, "cronjob-controller": false, "external-ip-controller": false},
 		"job,-job-controller,*":      {"job-controller": true},
 	} {
 		var words []string
