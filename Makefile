@@ -66,11 +66,14 @@ down: ## take the mesh of `make up` away
 
 # Packages whose tests run containers or a whole mesh: one at a time, alone.
 ALONE = ./engine ./kubelet/real ./lab ./tests/compat ./tests/e2e
+# The race detector makes these many times slower; `make nightly` runs them with it.
+UNRACED = . ./apiserver ./cli
 # Lint vets; go test would do so again, with all that we depend on: minutes.
 GOTEST = $(GO) test -vet=off
 
-test: build images engines ## all tests, with the race detector; those that run containers or a mesh last, one at a time
-	$(GOTEST) -race -timeout 40m $$($(GO) list ./... | grep -vE '/(engine|kubelet/real|lab|tests/compat|tests/e2e)$$')
+test: build images engines ## all tests, most with the race detector; those that run containers or a mesh last, one at a time
+	$(GOTEST) -race -timeout 40m $$($(GO) list ./... | grep -vxF "$$($(GO) list $(ALONE) $(UNRACED))")
+	$(AS_BUILT) $(GOTEST) -timeout 40m $(UNRACED)
 	$(AS_BUILT) $(GOTEST) ./gossip # all its seeds; few of them run under the race detector
 	$(AS_BUILT) $(GOTEST) ./tests/sim -run TestHistories # likewise
 	$(GOTEST) -race -timeout 40m -count 1 -p 1 $(ALONE)
@@ -97,11 +100,12 @@ nightly: ## what is too long for CI: run it before a release; a part that fails 
 
 nightly-tests: build images ## the Go tests that are too long for CI
 	$(MAKE) oracle ORACLE_CASES=1 && $(GOTEST) -count 1 ./apiserver/bootstrap # our roles against upstream's, whose source the oracle brings
+	$(GOTEST) -race -timeout 40m $(UNRACED)
 	NIGHTLY=1 $(GOTEST) -run TestLargeMesh ./gossip
 	NIGHTLY=1 $(GOTEST) -timeout 10m -count 1 -run TestAHumanWhoIsWrong ./tests/e2e # it shows that the test of fencing would see two writers
 	$(AS_BUILT) $(GO) run ./tests/chaos -unfenced # and so would chaos
-	NIGHTLY=1 $(GOTEST) -timeout 40m -count 1 -run 'TheCurves|TheShop|WithAWitness|EnoughFullPeers|VirtualAddress|LogsOfADeadPeer|NodeGroup|OfACloud|CloudController|NoDeviceIsGivenTwice' ./tests/e2e
-	FIVE_PEERS=1 $(GOTEST) -timeout 15m -count 1 -run TestAnUpgradeLoses ./tests/e2e
+	NIGHTLY=1 $(GOTEST) -timeout 40m -count 1 -run 'AnUpgradeLoses|TheCurves|TheShop|WithAWitness|EnoughFullPeers|VirtualAddress|LogsOfADeadPeer|NodeGroup|OfACloud|CloudController|NoDeviceIsGivenTwice' ./tests/e2e
+	NIGHTLY=1 FIVE_PEERS=1 $(GOTEST) -timeout 15m -count 1 -run TestAnUpgradeLoses ./tests/e2e
 	NIGHTLY=1 $(GOTEST) -timeout 20m -count 1 -run TestPodNetwork ./tests/e2e # labs of their own: IPv6, dual-stack, a cloud, another CNI
 	./provision/deps.sh syslog && NIGHTLY=1 $(GOTEST) -count 1 -run TestRsyslog ./logs/forward
 	./provision/servers.sh build/servers && NIGHTLY=1 SERVERS=$(abspath build/servers) $(GOTEST) -count 1 -run TestReal ./monitor/rules ./backup

@@ -33,6 +33,7 @@ func renameVersion(t *testing.T, path string) (before, after string) {
 
 // What a program that does not work costs is tested with the guard (TestAProgramOnTrial...).
 func TestAnUpgradeLosesNoRequestAndNoContainer(t *testing.T) {
+	skipUnlessNightly(t)
 	healthy(t)
 	next := filepath.Join(t.TempDir(), "skein")
 	before, after := renameVersion(t, next)
