@@ -76,7 +76,7 @@ func TestGoroutinesThatWaitForACPUAreCounted(t *testing.T) {
 	for range 8 * runtime.GOMAXPROCS(0) {
 		busy.Go(func() {
 			for ctx.Err() == nil && countLate() == before {
-				for begun := time.Now(); time.Since(begun) < lateAfter; { //nolint:revive // it burns CPU
+				for begun := time.Now(); time.Since(begun) < lateAfter; { // it burns CPU
 				}
 			}
 		})
