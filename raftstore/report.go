@@ -60,7 +60,7 @@ func (s *Store) sendReports(ctx context.Context) {
 func (s *Store) sendReport(ctx context.Context, leader member.ServerID) {
 	st := s.machine.State()
 	progress := s.roleProgress.takeProgress()
-	latestSync, _ := s.disk.syncTimes.latest()
+	latestSync, _ := s.disk.syncTimes.measureLatest()
 	rep := decide.Report{
 		Last: s.raft.LastIndex(), Applied: st.Index, Revision: st.Revision(), Hash: st.Hash,
 		Incarnation: st.Incarnation, Progress: progress, Frozen: st.Frozen != nil, Full: s.disk.lastError() != nil,

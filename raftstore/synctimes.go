@@ -32,8 +32,8 @@ func (s *syncTimes) median() time.Duration {
 	return sorted[len(sorted)/2]
 }
 
-// latest returns what the last three writes took at least and at most.
-func (s *syncTimes) latest() (least, most time.Duration) {
+// measureLatest returns what the last three writes took at least and at most.
+func (s *syncTimes) measureLatest() (least, most time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var last [3]time.Duration
@@ -53,6 +53,6 @@ const (
 
 // stretchTimeout adds to a timeout what a commit takes on disks like this one.
 func (s *syncTimes) stretchTimeout(timeout time.Duration) time.Duration {
-	_, most := s.latest()
+	_, most := s.measureLatest()
 	return timeout + syncsPerCommit*min(most, slowestSync)
 }

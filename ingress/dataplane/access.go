@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// admit reports whether a request passes all guards of its rule; then leave must be called at its end. If
+// admitRequest reports whether a request passes all guards of its rule; then leave must be called at its end. If
 // not it has been answered. The guards that cost least come first.
-func (h *handler) admit(w http.ResponseWriter, r *http.Request, c *call) (leave func(), ok bool) {
+func (h *handler) admitRequest(w http.ResponseWriter, r *http.Request, c *call) (leave func(), ok bool) {
 	a := &c.Options.Access
 	if a.Closed != "" {
 		refuseRequest(w, r, "the Ingress lets nobody in: "+a.Closed, http.StatusServiceUnavailable)
@@ -48,6 +48,6 @@ func (h *handler) checkLogin(w http.ResponseWriter, r *http.Request, c *call) bo
 // vouchForNone keeps the client's headers with these names from the pod. What has been vouched for stays.
 func (c *call) vouchForNone(names ...string) {
 	for _, name := range names {
-		c.vouch(name, c.vouched.Values(name)...)
+		c.vouchForHeader(name, c.vouched.Values(name)...)
 	}
 }

@@ -64,7 +64,7 @@ func (h *handler) checkWithServer(w http.ResponseWriter, r *http.Request, c *cal
 	}
 	if v.status/100 == 2 {
 		for _, name := range a.Passed {
-			c.vouch(name, v.header.Values(name)...)
+			c.vouchForHeader(name, v.header.Values(name)...)
 		}
 		c.cookies = v.header["Set-Cookie"]
 		return true
@@ -134,9 +134,9 @@ func newAuthRequest(ctx context.Context, c *call) (*http.Request, error) {
 		"Connection", "Keep-Alive", "Proxy-Authorization", "Proxy-Connection", "Te", "Upgrade", "Http2-Settings", "Expect", "Content-Length", "Host",
 		"Access-Control-Request-Method", // the 204 for a preflight is no yes
 	} {
-		told.vouch(name)
+		told.vouchForHeader(name)
 	}
-	told.vouch("User-Agent", from.UserAgent()) // else package http names itself
+	told.vouchForHeader("User-Agent", from.UserAgent()) // else package http names itself
 	size := 0
 	for _, f := range a.Headers {
 		value := c.Expand(f.Value, c.visit)
@@ -144,12 +144,12 @@ func newAuthRequest(ctx context.Context, c *call) (*http.Request, error) {
 			return nil, errAuthHeader
 		}
 		if value != "" {
-			told.vouch(f.Name, value)
+			told.vouchForHeader(f.Name, value)
 		} else {
-			told.vouch(f.Name)
+			told.vouchForHeader(f.Name)
 		}
 	}
-	told.vouch("X-Sent-From", route.SentFrom)
+	told.vouchForHeader("X-Sent-From", route.SentFrom)
 	r := &http.Request{Method: a.Method, URL: target, Header: from.Header.Clone(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, TLS: from.TLS}
 	told.replaceClaims(r.Header)
 	return r.WithContext(ctx), nil

@@ -43,9 +43,9 @@ func (h *handler) askForCertificate(config *tls.Config, g *greeting) {
 // checkCertificate reports whether the client has the certificate that its rule wants. If not it has been answered.
 func (h *handler) checkCertificate(w http.ResponseWriter, r *http.Request, c *call) bool {
 	check := c.Options.Access.Certificate
-	c.vouch("Ssl-Client-Verify", "NONE")
+	c.vouchForHeader("Ssl-Client-Verify", "NONE")
 	for _, name := range []string{"Ssl-Client-Subject-Dn", "Ssl-Client-Issuer-Dn", "Ssl-Client-Cert"} {
-		c.vouch(name)
+		c.vouchForHeader(name)
 	}
 	if check.Verify == route.VerifyOff && check.Subject == nil {
 		return true
@@ -106,11 +106,11 @@ func (c *call) vouchForCertificate(state *tls.ConnectionState, failed error) str
 		result = "FAILED:" + failed.Error()
 	}
 	subject := formatName(leaf.RawSubject)
-	c.vouch("Ssl-Client-Verify", result)
-	c.vouch("Ssl-Client-Subject-Dn", subject)
-	c.vouch("Ssl-Client-Issuer-Dn", formatName(leaf.RawIssuer))
+	c.vouchForHeader("Ssl-Client-Verify", result)
+	c.vouchForHeader("Ssl-Client-Subject-Dn", subject)
+	c.vouchForHeader("Ssl-Client-Issuer-Dn", formatName(leaf.RawIssuer))
 	if c.Options.Access.Certificate.PassCertificate {
-		c.vouch("Ssl-Client-Cert", route.EscapeComponent(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: leaf.Raw}))))
+		c.vouchForHeader("Ssl-Client-Cert", route.EscapeComponent(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: leaf.Raw}))))
 	}
 	return subject
 }

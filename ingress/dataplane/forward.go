@@ -44,8 +44,8 @@ func rewriteRequest(p *httputil.ProxyRequest) {
 	}
 }
 
-// vouch has the pod get these values of a header, or none, in place of the client's.
-func (c *call) vouch(name string, values ...string) {
+// vouchForHeader has the pod get these values of a header, or none, in place of the client's.
+func (c *call) vouchForHeader(name string, values ...string) {
 	if c.vouched == nil {
 		c.vouched = http.Header{}
 	}

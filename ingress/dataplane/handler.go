@@ -117,7 +117,7 @@ func (h *handler) serveRule(w http.ResponseWriter, r *http.Request, c *call) {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
-	leave, ok := h.admit(w, r, c)
+	leave, ok := h.admitRequest(w, r, c)
 	if !ok {
 		return
 	}

@@ -141,9 +141,9 @@ func (a *Access) ListsAddresses() bool { return len(a.Allowed)+len(a.Denied) > 0
 
 // JudgeAddress reports whether a client is refused for its address, and else whether it must log in.
 func (a *Access) JudgeAddress(from netip.Addr) (refused, needsLogin bool) {
-	allowed := contains(a.Allowed, from)
+	allowed := containsAddress(a.Allowed, from)
 	switch {
-	case contains(a.Denied, from):
+	case containsAddress(a.Denied, from):
 		return true, false
 	case a.satisfyAny && a.hasLogin():
 		return false, !allowed
@@ -151,6 +151,6 @@ func (a *Access) JudgeAddress(from netip.Addr) (refused, needsLogin bool) {
 	return len(a.Allowed) > 0 && !allowed, a.hasLogin()
 }
 
-func contains(ranges []netip.Prefix, a netip.Addr) bool {
+func containsAddress(ranges []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(a) })
 }

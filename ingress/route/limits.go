@@ -65,7 +65,7 @@ type usage struct {
 // Admit reports whether a client's request is within the limits of a rule. If so, leave must be called at its end.
 func (l *Limiter) Admit(r *Rule, client netip.Addr, now time.Time) (leave func(), ok bool) {
 	limits := &r.Options.Access.Limits
-	if !limits.isSet() || contains(limits.Exempt, client) {
+	if !limits.isSet() || containsAddress(limits.Exempt, client) {
 		return func() {}, true
 	}
 	if client.Is6() { // one machine may take any address of its network

@@ -46,7 +46,7 @@ func ReadProxies(class *networkingv1.IngressClass) Proxies {
 }
 
 // Trusts reports whether an address is a proxy's.
-func (p *Proxies) Trusts(a netip.Addr) bool { return contains(p.Trusted, a) }
+func (p *Proxies) Trusts(a netip.Addr) bool { return containsAddress(p.Trusted, a) }
 
 // FindClient returns a visit as the proxies have seen it. The client is the last address of X-Forwarded-For that is
 // no proxy's: it has written those before that itself. false: the header cannot be read so far.

@@ -88,7 +88,7 @@ func (r *Rule) FindTarget(v Visit, b *Backend) *url.URL {
 func (r *Rule) rewriteTarget(v Visit) (path, query string) {
 	to, dropsQuery := strings.CutSuffix(r.Options.rewrite, "?")
 	path, query, _ = strings.Cut(to, "?")
-	path, query = r.Expand(path, v), r.expand(query, v, "%?&+;")
+	path, query = r.Expand(path, v), r.expandVariables(query, v, "%?&+;")
 	if own := v.Request.URL.RawQuery; own != "" && !dropsQuery {
 		query = strings.TrimPrefix(query+"&", "&") + own
 	}

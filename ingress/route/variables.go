@@ -43,9 +43,9 @@ var variable = regexp.MustCompile(`\$(\d|\w+|\{\w+\})`)
 
 // Expand replaces nginx's variables in the value of an annotation. Groups of the rule's path are escaped as
 // in a URL. Unknown variables, and those past [maxVariables], are empty.
-func (r *Rule) Expand(text string, v Visit) string { return r.expand(text, v, "%?") }
+func (r *Rule) Expand(text string, v Visit) string { return r.expandVariables(text, v, "%?") }
 
-func (r *Rule) expand(text string, v Visit, escapeInGroups string) string {
+func (r *Rule) expandVariables(text string, v Visit, escapeInGroups string) string {
 	if !strings.Contains(text, "$") {
 		return text
 	}

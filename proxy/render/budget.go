@@ -31,7 +31,7 @@ const (
 	maxBackends       = 500_000
 )
 
-func (e Excess) limit() int {
+func (e Excess) findLimit() int {
 	if e == ExternalFronts {
 		return maxExternalFronts
 	}
@@ -86,7 +86,7 @@ func refuseExcess(svc *corev1.Service, eps []*discoveryv1.EndpointSlice, over Ex
 	}
 	first := svc.Spec.Ports[0]
 	protocol, _ := lb.ParseProtocol(first.Protocol) // the API lets in no others
-	return []Refusal{{lb.Front{Addr: all[0], Protocol: protocol, Port: uint16(first.Port)}, fmt.Sprintf(why, countProducts(svc, eps)[over], over.limit())}}
+	return []Refusal{{lb.Front{Addr: all[0], Protocol: protocol, Port: uint16(first.Port)}, fmt.Sprintf(why, countProducts(svc, eps)[over], over.findLimit())}}
 }
 
 // Budget decides which Services are over the budget, before any is rendered: the largest of a namespace
@@ -150,14 +150,14 @@ func (b *Budget) Settle() (changed []string) {
 func (a *account) chooseExcesses() map[string]Excess {
 	over := map[string]Excess{}
 	for _, e := range []Excess{ExternalFronts, ExternalBackends, InternalBackends} {
-		if a.sum[e] <= e.limit() {
+		if a.sum[e] <= e.findLimit() {
 			continue
 		}
 		sum, bySize := 0, func(x, y string) int {
 			return cmp.Or(cmp.Compare(a.services[x][e], a.services[y][e]), cmp.Compare(x, y))
 		}
 		for _, key := range slices.SortedFunc(maps.Keys(a.services), bySize) {
-			if sum += a.services[key][e]; sum > e.limit() {
+			if sum += a.services[key][e]; sum > e.findLimit() {
 				over[key] = e
 			}
 		}
