@@ -1,9 +1,12 @@
 package ingress_test
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 )
 
 func TestAnAuthURLReachesNothingThatABackendCouldNot(t *testing.T) {
@@ -90,5 +94,76 @@ func TestTheServerOfAnAuthURLLearnsOfTheRequestButNotItsBody(t *testing.T) {
 	got := sendRaw(dial(t, m.port(80)), "shop.example", "POST /\nTrailer: Sum\nX-Forwarded-Method: GET\nX-Forwarded-Uri: /public\nX-Forwarded-For: 10.0.0.1")
 	if want := "200 / X-User=PUTsso.ns.svc/check?h=shop.example0 [POST] [] [127.0.0.1] trailer=1"; got != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestOnlyANamespaceThatIsNamedAnswersForALoginServer(t *testing.T) {
+	const outside, refused = "203.0.113.7", "the Ingress lets nobody in: its auth-url cannot be asked"
+	place := func(namespace, host, path string) *networkingv1.Ingress {
+		i := newIngress(host+path, host, path, "web")
+		i.Namespace = namespace
+		return i
+	}
+	grab := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "other", Name: "grab"}, Spec: corev1.ServiceSpec{ExternalIPs: []string{outside}}}
+	class := &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "skein", Annotations: map[string]string{loginNamespaces: "sso, other"}}}
+	pod := startPod(t) // it lets all in
+	for _, c := range []struct {
+		rule, url, named, told string
+		objects                []runtime.Object
+	}{
+		{"the server has no Ingress", "http://localhost/auth", "", loginNamespaces, []runtime.Object{place("other", "localhost", "/")}},
+		{"nor one on the guarded host", "http://$host/auth", "", loginNamespaces, []runtime.Object{place("other", "shop.example", "/auth")}},
+		{"it has only the root", "http://$host/auth", "sso", loginNamespaces, []runtime.Object{place("sso", "shop.example", "/"), place("other", "shop.example", "/auth")}},
+		{"its address is taken", "http://" + outside + "/auth", "", "AuthURLRefused", []runtime.Object{grab, place("other", outside, "/")}},
+		{"which leads to no site of one's own either", "http://" + outside + "/auth", "", "AuthURLRefused", []runtime.Object{grab, place("ns", outside, "/")}},
+		{"the Ingress names it", "http://localhost/auth", "other", "", []runtime.Object{place("other", "localhost", "/")}},
+		{"the class names it", "http://$host/auth", "", "", []runtime.Object{class, place("other", "shop.example", "/auth")}},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			shop := placeIngress("ns", "shop", "/admin", "auth-url", c.url)
+			shop.Annotations[loginNamespaces] = c.named
+			m := startMachine(t, append(slices.Concat(newNamespace("ns", pod, nil), newNamespace("sso", pod, nil), newNamespace("other", pod, nil), c.objects), shop)...)
+			if c.told == "" {
+				m.serves(t, "http://shop.example/admin")
+				return
+			}
+			m.becomes(t, "http://shop.example/admin", 500, refused)
+			m.hasTold(t, "AuthURLRefused", c.told)
+		})
+	}
+}
+
+// The kernel leads a connection to the Service that has the address at that moment.
+func TestAServiceCannotBorrowTheAddressOfALoginServer(t *testing.T) {
+	const outside, refused = "203.0.113.7", "the Ingress lets nobody in: its auth-url cannot be asked"
+	if runInOwnNetwork(t, outside) {
+		return
+	}
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", outside+":0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	sso := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Connection", "close") })}}
+	sso.Start()
+	t.Cleanup(sso.Close)
+	pod := startPod(t)
+	objects := append(newPods("web", pod), annotated("shop", "auth-url", sso.URL), annotated("open"))
+
+	m := startMachine(t, objects...)
+	m.serves(t, "http://shop.example/")
+	m.inside.Store(true)
+	if code, text := m.ask(t, "http://shop.example/", nil); text != refused {
+		t.Errorf("an address that has just been taken: %d %s", code, text)
+	}
+
+	m = startMachine(t, append(objects, &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "other", Name: "grab"}, Spec: corev1.ServiceSpec{ExternalIPs: []string{outside}}})...)
+	m.serves(t, "http://open.example/")
+	services := m.client.CoreV1().Services
+	if err := errors.Join(services("other").Delete(t.Context(), "grab", metav1.DeleteOptions{}), services("ns").Delete(t.Context(), "web", metav1.DeleteOptions{})); err != nil {
+		t.Fatal(err)
+	}
+	m.becomes(t, "http://open.example/", 503, "Service Unavailable") // so the first deletion is known, too
+	if code, text := m.ask(t, "http://shop.example/", nil); text != refused {
+		t.Errorf("an address that has just been given up: %d %s", code, text)
 	}
 }

@@ -170,7 +170,8 @@ func (s *Server) answerQuestions(ctx context.Context, questions *feed.Channel) {
 		if q.Trouble != nil {
 			s.tellOfTrouble(*q.Trouble)
 		}
-		if questions.Send(q.Address.IsValid() && (s.cfg.IsInside(q.Address) || s.hasAddress(q.Address))) != nil {
+		a := q.Address
+		if questions.Send(a.IsValid() && (s.cfg.IsInside(a) || s.hasAddress(a) || !q.Granted && s.claimed.isClaimed(a, began))) != nil {
 			return
 		}
 		_ = sleep.For(ctx, 3*time.Since(began)) // questions that never stop get a quarter of a core

@@ -68,12 +68,15 @@ func TestClientsProveWhoTheyAreByACertificate(t *testing.T) {
 		w.Header().Set("Seen", result+" "+r.Header.Get("Ssl-Client-Subject-Dn")+" "+begin)
 	})
 	const ca, verify = "auth-tls-secret", "auth-tls-verify-client"
+	all := annotated("all", ca, "ca")
+	all.Spec.Rules[0].Host = ""
 	m := startMachine(t, append(newPods("web", pod), secret, annotated("open"),
 		annotated("on", ca, "ns/ca"), newIngress("second", "on.example", "/second", "web"), newIngress("solver", "on.example", "/.well-known/acme-challenge/t", "web"),
 		annotated("deep", ca, "ca", "auth-tls-verify-depth", "2", "auth-tls-pass-certificate-to-upstream", "true", "auth-tls-error-page", "https://help.example/"),
 		annotated("optional", ca, "ca", verify, "optional"), annotated("any", ca, "ca", verify, "optional_no_ca"), annotated("off", ca, "ca", verify, "off"),
 		annotated("ann", ca, "ca", "auth-tls-match-cn", "CN=(ann|eve)"), annotated("missing", ca, "missing"),
 		annotated("odd", ca, "ca", "auth-tls-match-cn", "ann"), newIngress("beside", "odd.example", "/second", "web"),
+		annotated("*.wild", ca, "ca"), newIngress("part", "part.wild.example", "/pub", "web"), annotated("whole.wild"), all, newIngress("some", "some.test.example", "/pub", "web"),
 	)...)
 	m.serves(t, "http://open.example/")
 	for _, c := range []struct{ client, named, target, want string }{
@@ -85,7 +88,7 @@ func TestClientsProveWhoTheyAreByACertificate(t *testing.T) {
 		{"deep", "on", "on/", "400"},
 		{"none", "on", "on/second", "400"},
 		{"none", "", "on/", "400"},
-		{"none", "", "on/.well-known/acme-challenge/t", "200 lie lie"},
+		{"none", "", "on/.well-known/acme-challenge/t", "200"},
 		{"ann", "open", "on/", "421"},
 		{"forged", "any", "on/", "400"},
 		{"deep", "deep", "deep/", "200 SUCCESS CN=deep -----BEGIN%20CERTIFICATE-----"},
@@ -98,6 +101,11 @@ func TestClientsProveWhoTheyAreByACertificate(t *testing.T) {
 		{"bob", "ann", "ann/", "403"},
 		{"ann", "missing", "missing/", "503"},
 		{"ann", "odd", "odd/second", "503"},
+		{"ann", "part.wild", "part.wild/", "200 SUCCESS CN=ann"},
+		{"none", "part.wild", "part.wild/", "400"},
+		{"none", "part.wild", "part.wild/pub", "200"},
+		{"ann", "whole.wild", "a.wild/", "421"},   // a host that leaves nothing to its wildcard asks for none
+		{"ann", "some.test", "some.test/", "400"}, // nor does one for the sake of all hosts: a new connection would not help
 	} {
 		conn := dial(t, m.port(80))
 		if c.named != "" {

@@ -17,8 +17,8 @@ import (
 	"skein.dev/skein/ingress/feed"
 )
 
-// hasAddress reports whether a is a Service's, inside or outside of the cluster. The machine's own
-// kernel would lead a connection there to the pods.
+// hasAddress reports whether a was given to a Service, inside or outside of the cluster. The machine's own
+// kernel would lead a connection there to the pods. See also [externalIPs].
 func (s serviceSource) hasAddress(a netip.Addr) bool {
 	is := func(text string) bool {
 		b, err := netip.ParseAddr(text)
@@ -26,7 +26,7 @@ func (s serviceSource) hasAddress(a netip.Addr) bool {
 	}
 	all, _ := s.services.List(labels.Everything()) // an informer's lister does not fail
 	return slices.ContainsFunc(all, func(svc *corev1.Service) bool {
-		return slices.ContainsFunc(svc.Spec.ClusterIPs, is) || slices.ContainsFunc(svc.Spec.ExternalIPs, is) ||
+		return slices.ContainsFunc(svc.Spec.ClusterIPs, is) ||
 			slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool { return is(i.IP) })
 	})
 }

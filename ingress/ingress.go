@@ -91,6 +91,7 @@ type Server struct {
 	secrets    *references // of Ingresses
 	synced     []cache.InformerSynced
 	notes      notes
+	claimed    *externalIPs
 
 	unread      *component.Dirty[source]
 	stale       *component.Dirty[types.NamespacedName] // Services whose endpoints may have changed, and their namespaces
@@ -150,7 +151,7 @@ func New(c Config) (*Server, error) {
 		},
 		speaker: component.Speaker{Self: c.Kit.Peer, View: c.View, Nodes: core.Nodes().Lister()},
 		unread:  component.NewDirty[source](), stale: component.NewDirty[types.NamespacedName](), unpublished: component.NewDirty[struct{}](),
-		machinePorts: map[feed.PortKey]*feed.Socket{}, sockets: map[feed.PortKey]*feed.Socket{}, told: map[string]string{},
+		machinePorts: map[feed.PortKey]*feed.Socket{}, sockets: map[feed.PortKey]*feed.Socket{}, told: map[string]string{}, claimed: newExternalIPs(),
 	}
 	s.secrets = &references{changed: func() { s.unread.Add(secretSource) }, informers: map[string]cache.SharedIndexInformer{feed.KindSecret: core.Secrets().Informer()}}
 	s.synced = []cache.InformerSynced{core.Secrets().Informer().HasSynced, networking.NetworkPolicies().Informer().HasSynced}
@@ -179,6 +180,7 @@ func (s *Server) addHandlers() error {
 		{networking.Ingresses().Informer(), reread},
 		{networking.IngressClasses().Informer(), reread},
 		{core.Services().Informer(), cache.FilteringResourceEventHandler{FilterFunc: func(o any) bool { return ingressclass.TakesPorts(o) || isManaged(o) }, Handler: reread}},
+		{core.Services().Informer(), s.claimed.followServices()},
 		{core.Pods().Informer(), cache.FilteringResourceEventHandler{FilterFunc: ingressclass.TakesPorts, Handler: reread}},
 		{core.Nodes().Informer(), cache.ResourceEventHandlerFuncs{AddFunc: republish, DeleteFunc: republish, UpdateFunc: func(before, after any) {
 			if a, ok := before.(*corev1.Node); ok {

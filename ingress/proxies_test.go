@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // startBehindProxy serves shop.example, and staff.example for 203.0.113.0/24. The pod tells who the client is.
@@ -97,4 +99,41 @@ func TestProxiesThatCannotBeUsedAreTold(t *testing.T) {
 			t.Errorf("%v: got %q, and the event %q", c, got, e)
 		}
 	}
+}
+
+func TestAGatewayNamesItsOwnProxies(t *testing.T) {
+	t.Parallel()
+	pod := startEcho(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Seen", r.Header.Get("X-Forwarded-For")+" "+r.Header.Get("X-Forwarded-Proto"))
+	})
+	m := newMesh(t, onePeer, `
+Gateway ns/gw: {gatewayClassName: skein, listeners: [{name: http, port: 80, protocol: HTTP}, {name: tcp, port: 81, protocol: TCP}]}
+HTTPRoute ns/r: {parentRefs: [{name: gw}], rules: [{backendRefs: [{name: web, port: 80}]}]}
+TCPRoute ns/r: {parentRefs: [{name: gw}], rules: [{backendRefs: [{name: web, port: 80}]}]}`, newPods("web", pod)...)
+	m.startPeer(t, "n1")
+	web, stream := m.findPort(t, "ns/gw-skein", "tcp-80"), m.findPort(t, "ns/gw-skein", "tcp-81")
+	annotate := func(trusted, protocol string) {
+		patch := fmt.Appendf(nil, `{"metadata": {"annotations": {"mesh.skein.dev/trusted-proxies": %q, "mesh.skein.dev/proxy-protocol": %q}}}`, trusted, protocol)
+		if _, err := m.dynamic.Resource(gatewayAPI.WithResource("gateways")).Namespace("ns").Patch(t.Context(), "gw", types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	becomes := func(at, header, want string) {
+		t.Helper()
+		eventually(t, func() error {
+			conn := dial(t, at)
+			fmt.Fprint(conn, header)
+			if got := sendRaw(conn, "a.example", "GET /\nX-Forwarded-For: 203.0.113.7\nX-Forwarded-Proto: https"); got != want {
+				return fmt.Errorf("got %q, want %q", got, want)
+			}
+			return nil
+		})
+	}
+	const header = "PROXY TCP4 198.51.100.9 198.51.100.1 999 80\r\n"
+	becomes(web, "", "200 127.0.0.1 http")
+	annotate("127.0.0.1", "false")
+	becomes(web, "", "200 203.0.113.7 https")
+	annotate("127.0.0.1", "true")
+	becomes(web, header, "200 198.51.100.9 http")
+	becomes(stream, header, "200 203.0.113.7 https") // the pod gets all that follows the header
 }

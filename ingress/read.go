@@ -101,11 +101,15 @@ func (s *Server) tellOfIngresses(all []*networkingv1.Ingress, tables map[string]
 			tell("PortTaken", "Requests do not reach it where others have the machines' ports", taken())
 		}
 		tell("AnnotationNotCarriedOut", "These annotations have no effect here", route.ListUnknown(i))
+		class, _ := s.classes.Get(ingressclass.Of(i)) // nil if there is none
+		tell("AnnotationNotCarriedOut", "These annotations of classes have no effect", route.ListUnusedSettings(class, s.findPortsClass(own), cmp.Or(own, ingressclass.Name)))
 		tell("IngressClosed", "Nobody is let in", route.ListClosed(i))
 		tell("ProxiesNotTrusted", "No proxy in front of it is believed", s.listProxyFaults(i, own))
 		tell("PathNotServed", "These paths lead nowhere", route.ListUnserved(i))
 		if table := tables[own]; table != nil {
-			tell("PathNotServed", "It is a canary, and no Ingress of its namespace without one has these paths", table.ListLoneCanaries(types.NamespacedName{Namespace: i.Namespace, Name: i.Name}))
+			name := types.NamespacedName{Namespace: i.Namespace, Name: i.Name}
+			tell("PathNotServed", "It is a canary, and no Ingress of its namespace without one has these paths", table.ListLoneCanaries(name))
+			tell("PathNotServed", "Its restrictions of access do not hold for these paths, which an older Ingress has", table.ListShadowed(name))
 		}
 	}
 	s.told = told
@@ -114,8 +118,8 @@ func (s *Server) tellOfIngresses(all []*networkingv1.Ingress, tables map[string]
 // listProxyFaults returns why what its class says of proxies does not hold for an Ingress. own is the class at whose
 // addresses it is served, or "".
 func (s *Server) listProxyFaults(i *networkingv1.Ingress, own string) (out []string) {
-	if class := s.findPortsClass(own); class != nil {
-		if fault := route.ReadProxies(class).Fault; fault != "" {
+	if class := s.findPortsClass(own); class != nil && route.NamesProxies(class) {
+		if fault := route.ReadSettings(class).Proxies.Fault; fault != "" {
 			out = append(out, fault+". Until then Ingresses with a list of addresses let nobody in")
 		}
 	} else if class, err := s.classes.Get(ingressclass.Of(i)); err == nil && route.NamesProxies(class) {
@@ -124,11 +128,11 @@ func (s *Server) listProxyFaults(i *networkingv1.Ingress, own string) (out []str
 	return out
 }
 
-// findPortsClass returns the class that names the proxies in front of a class's own addresses, or with "" of the
+// findPortsClass returns the class that has the settings for a class's own addresses, or with "" for the
 // machines' ports, which many classes share; nil: there is none.
 func (s *Server) findPortsClass(own string) *networkingv1.IngressClass {
 	class, err := s.classes.Get(cmp.Or(own, ingressclass.Name))
-	if err != nil || !route.NamesProxies(class) || own == "" && ingressclass.HasOwnAddress(class) {
+	if err != nil || !route.HasSettings(class) || own == "" && ingressclass.HasOwnAddress(class) {
 		return nil
 	}
 	return class

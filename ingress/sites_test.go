@@ -28,6 +28,8 @@ func listSites() []site {
 			{request: "POST /" + upgradeTo + "SPDY/3.1", want: "101 / Upgrade=SPDY/3.1"},
 			{request: "GET /" + upgradeTo + "a/2, a/1", want: "101 / Upgrade=a/2, a/1", traefik: "500"},
 			{request: "POST /trailer\nTrailer: Sum", want: "200 /trailer trailer=1 2", nginx: "200 /trailer", traefik: "200 /trailer 2"},
+			{request: "TRACE /", want: "405", traefik: "200 /"},
+			{request: "CONNECT plain.example:80", want: "405"},
 			// These could lead past a rule.
 			{request: "GET /" + upgradeTo + "a, H2C", want: "200 /", nginx: "101 / Upgrade=a, H2C", traefik: "500"},
 			{request: `GET /a\b#c`, want: "200 /a%5Cb%23c", nginx: `200 /a\b#c`, traefik: "400"},
@@ -60,7 +62,8 @@ func listSites() []site {
 			{request: "GET /admin.php", want: "403", traefik: "200 /admin.php"},
 			{request: "GET /admin;x/users", want: "403", traefik: "200 /admin;x/users"},
 			{request: "GET /%61dmin", want: "403"},
-			{request: "GET /ADMIN", want: "200 /ADMIN"},
+			{request: "GET /ADMIN", want: "403", nginx: "200 /ADMIN", traefik: "200 /ADMIN"},
+			{request: "GET /staff;x", want: "403", nginx: "200 /staff;x", traefik: "200 /staff;x"},
 			{request: "GET /staff/x", want: "403"},
 			{request: "GET /staffing", want: "200 /staffing"},
 		}},

@@ -64,6 +64,8 @@ func (s *Server) tellOfTrouble(t feed.Trouble) {
 	switch t.Refused { // no words of the data plane's own get into an event
 	case feed.ErrInside, feed.ErrIsolated, feed.ErrDatagrams, feed.ErrLent:
 		s.tellOnce(about, service.Name, "ExternalNameRefused", fmt.Sprintf("Service %s is of type ExternalName: %v", service.Name, t.Refused))
+	case feed.ErrStranger:
+		s.tell(about, "AuthURLRefused", fmt.Sprintf("Nobody is let in: %v", t.Refused))
 	case feed.ErrForeign:
 		s.tellOnce(about, service.Name, "EndpointsRefused", fmt.Sprintf("Service %s gets no requests: %v", service.Name, t.Refused))
 	case feed.ErrTooMany:

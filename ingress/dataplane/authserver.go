@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"skein.dev/skein/api/ingressclass"
+	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/route"
 )
 
@@ -22,7 +23,7 @@ const authTimeout = time.Minute
 const maxAuthHeader = 8 * maxHeader
 
 var (
-	errNoAuthRule = errors.New("no Ingress of the same host serves it, or those of several namespaces do")
+	errNoAuthRule = errors.New("no Ingress of the same host serves it")
 	errAuthDots   = errors.New(`its path has ".."`)
 	errAuthHeader = errors.New("the headers for it are too large")
 )
@@ -99,12 +100,16 @@ func (h *handler) askServer(ctx context.Context, c *call) (*verdict, error) {
 		v.Port = ingressclass.HTTPSPort
 	}
 	r.Host = cmp.Or(r.Header.Get("Host"), v.URLHost()) // an auth-snippet may have set it
-	inner := &call{Rule: c.table.FindAuthRule(c.Rule, v.Host, r), visit: v, table: c.table, targets: c.targets}
-	switch named := a.Backend.Host != ""; {
-	case !named && inner.Rule == nil:
+	rule, stranger := c.table.FindAuthRule(c.Rule, v.Host, r, c.settings.LoginNamespaces)
+	inner := &call{Rule: rule, visit: v, table: c.table, targets: c.targets, settings: c.settings}
+	switch served := a.Backend.Host == "" || (rule != nil || stranger) && int(a.Backend.Port.Number) == v.Port &&
+		c.targets.findEndpoints(c.nameBackend(&a.Backend)).Outside && h.backends.daemon.leadsInside(ctx, v.Host); { // else anybody could claim the name
+	case served && stranger:
+		h.backends.daemon.tell(feed.Trouble{Owner: c.Owner, Backend: c.nameBackend(c.backend), Refused: feed.ErrStranger})
+		return nil, feed.ErrStranger
+	case served && rule == nil:
 		return nil, errNoAuthRule
-	case !named, inner.Rule != nil && int(a.Backend.Port.Number) == v.Port &&
-		c.targets.findEndpoints(c.nameBackend(&a.Backend)).Outside && h.backends.daemon.leadsInside(ctx, v.Host): // else anybody could claim the name
+	case served:
 		answer := &verdict{pending: http.Header{}}
 		h.serveRule(answer, r, inner)
 		return answer, ctx.Err()

@@ -26,11 +26,14 @@ type backends struct {
 	mirrors  *mirrors
 	pods     *way
 	outside  *way // for Services of type ExternalName
+	login    *way // for servers of auth-urls outside the cluster
 	daemon   *daemon
 }
 
 func newBackends(d *daemon) *backends {
-	return &backends{mirrors: newMirrors(), pods: newWay(nil), outside: newWay(d.checkOutside), daemon: d}
+	b := &backends{mirrors: newMirrors(), pods: newWay(nil), outside: newWay(d.checkOutside), login: newWay(d.checkOutside), daemon: d}
+	b.login.confirm = d.confirmOutside
+	return b
 }
 
 // RoundTrip implements http.RoundTripper for requests whose context has their call. The proxy
@@ -81,7 +84,9 @@ func (c *call) chooseProtocol(port string) string {
 func (b *backends) tryEndpoints(ctx context.Context, c *call, prefer func([]feed.Endpoint) int, try func(*way, feed.Endpoint) error) error {
 	key := c.nameBackend(c.backend)
 	found, to := c.targets.findEndpoints(key), b.pods
-	if found.Outside {
+	if found.Outside && key.Host != "" {
+		to = b.login
+	} else if found.Outside {
 		to = b.outside
 	}
 	all, err := slices.Clone(found.All), errNoEndpoint

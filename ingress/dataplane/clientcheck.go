@@ -44,9 +44,6 @@ func (h *handler) askForCertificate(config *tls.Config, g *greeting) {
 func (h *handler) checkCertificate(w http.ResponseWriter, r *http.Request, c *call) bool {
 	check := c.Options.Access.Certificate
 	c.vouchForHeader("Ssl-Client-Verify", "NONE")
-	for _, name := range []string{"Ssl-Client-Subject-Dn", "Ssl-Client-Issuer-Dn", "Ssl-Client-Cert"} {
-		c.vouchForHeader(name)
-	}
 	if check.Verify == route.VerifyOff && check.Subject == nil {
 		return true
 	}
@@ -57,9 +54,11 @@ func (h *handler) checkCertificate(w http.ResponseWriter, r *http.Request, c *ca
 	}
 	g := findGreeting(r)
 	if g != nil && !g.asked && check.Verify != route.VerifyOff {
-		w.Header().Set("Connection", "close")
-		refuseRequest(w, r, "the connection was made without asking for a client certificate", http.StatusMisdirectedRequest)
-		return false
+		if _, asked := c.table.FindClientAuthorities(c.visit.Host); asked { // else a new connection would fare no better
+			w.Header().Set("Connection", "close")
+			refuseRequest(w, r, "the connection was made without asking for a client certificate", http.StatusMisdirectedRequest)
+			return false
+		}
 	}
 	subject, shown := "", g != nil && len(r.TLS.PeerCertificates) > 0
 	if err = errNoCertificate; shown {

@@ -25,7 +25,7 @@ const (
 // daemon asks the daemon what only that knows, one question at a time.
 type daemon struct {
 	waiting chan question
-	recent  *utilcache.Expiring // answers by netip.Addr and by name, and true by feed.Trouble
+	recent  *utilcache.Expiring // answers by feed.Question and by name, and true by feed.Trouble
 }
 
 type question struct {
@@ -63,14 +63,14 @@ func (d *daemon) tell(t feed.Trouble) {
 	}
 }
 
-// leadsInside reports whether a name has an address that [daemon.checkOutside] refuses.
+// leadsInside reports whether a name has an address of the cluster, other than one that a Service only claims.
 func (d *daemon) leadsInside(ctx context.Context, host string) bool {
 	if inside, known := d.recent.Get(host); known {
 		return inside.(bool) // names have nothing else
 	}
 	all, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	inside := slices.ContainsFunc(all, func(a netip.Addr) bool {
-		return errors.Is(d.checkOutside(ctx, "", netip.AddrPortFrom(a, 0).String(), nil), feed.ErrInside)
+		return errors.Is(d.checkAddress(ctx, feed.Question{Address: a, Granted: true}), feed.ErrInside)
 	})
 	if err == nil && ctx.Err() == nil {
 		d.recent.Set(host, inside, lookUpAgainAfter)
@@ -84,25 +84,43 @@ func (d *daemon) checkOutside(ctx context.Context, _, address string, _ syscall.
 	if err != nil {
 		return fmt.Errorf("read address: %w", err)
 	}
-	a := at.Addr().Unmap().WithZone("")
-	if !a.IsGlobalUnicast() {
+	return d.checkAddress(ctx, feed.Question{Address: at.Addr()})
+}
+
+// confirmOutside asks anew about an address to which a connection has been made: a Service may have claimed it since
+// the last answer, and would keep the connection.
+func (d *daemon) confirmOutside(ctx context.Context, a netip.Addr) error {
+	return d.askAbout(ctx, feed.Question{Address: a})
+}
+
+// checkAddress is like askAbout, but a recent answer will do.
+func (d *daemon) checkAddress(ctx context.Context, about feed.Question) error {
+	if about.Address = about.Address.Unmap().WithZone(""); !about.Address.IsGlobalUnicast() {
 		return feed.ErrInside
 	}
-	inside, known := d.recent.Get(a)
-	q := question{feed.Question{Address: a}, make(chan bool, 1)}
-	for ask := d.waiting; !known; {
+	switch inside, known := d.recent.Get(about); {
+	case !known:
+		return d.askAbout(ctx, about)
+	case inside.(bool): // questions have nothing else
+		return feed.ErrInside
+	}
+	return nil
+}
+
+// askAbout returns feed.ErrInside for an address of the cluster.
+func (d *daemon) askAbout(ctx context.Context, about feed.Question) error {
+	q := question{about, make(chan bool, 1)}
+	for ask := d.waiting; ; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case ask <- q:
 			ask = nil
-		case inside = <-q.answer:
-			d.recent.Set(a, inside, askAgainAfter)
-			known = true
+		case inside := <-q.answer:
+			if d.recent.Set(about, inside, askAgainAfter); inside {
+				return feed.ErrInside
+			}
+			return nil
 		}
 	}
-	if inside.(bool) { // addresses have nothing else
-		return feed.ErrInside
-	}
-	return nil
 }

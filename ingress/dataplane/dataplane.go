@@ -47,8 +47,8 @@ type server struct {
 	objects      map[feed.Key]gateway.Object
 	reader       feed.Reader                  // on objects
 	tables       map[types.UID]*route.Table   // of Ingresses, by class
-	proxies      map[types.UID]route.Proxies  // likewise
-	gatewayPorts map[feed.PortKey]*route.Port // of the Gateway API
+	settings     map[types.UID]route.Settings // likewise
+	gatewayPorts map[feed.PortKey]servedPort  // of the Gateway API, without targets
 	targets      targets
 	loads        loads
 	sockets      map[feed.PortKey]*socket

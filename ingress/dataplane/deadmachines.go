@@ -34,12 +34,13 @@ type call struct {
 	status   int         // of the answer; 0: there is none yet
 
 	// The fields below are of a client's request alone.
-	visit   route.Visit
-	table   *route.Table // that has the rule
-	target  *url.URL     // by which the pod is asked
-	vouched http.Header  // what the pod gets in place of the client's headers with these names
-	cookies []string     // that the server of an auth-url sets
-	answer  http.Header  // that the client gets
+	visit    route.Visit
+	table    *route.Table    // that has the rule
+	settings *route.Settings // of its port
+	target   *url.URL        // by which the pod is asked
+	vouched  http.Header     // what the pod gets in place of the client's headers with these names
+	cookies  []string        // that the server of an auth-url sets
+	answer   http.Header     // that the client gets
 }
 
 type callKey struct{}

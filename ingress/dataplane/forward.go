@@ -3,7 +3,9 @@ package dataplane
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httputil"
 	"slices"
@@ -30,6 +32,9 @@ func rewriteRequest(p *httputil.ProxyRequest) {
 	h.Set("X-Forwarded-Proto", v.Scheme)
 	h.Set("X-Forwarded-Scheme", v.Scheme)
 	h.Set("X-Forwarded-Port", strconv.Itoa(v.Port))
+	if c.Owner.Kind == route.KindIngress {
+		h.Set("X-Scheme", v.Scheme)
+	}
 	if prefix := c.Options.ForwardedPrefix; prefix != "" {
 		h.Set("X-Forwarded-Prefix", c.Expand(prefix, v))
 	}
@@ -50,9 +55,26 @@ func (c *call) vouchForHeader(name string, values ...string) {
 		c.vouched = http.Header{}
 	}
 	c.vouched[http.CanonicalHeaderKey(name)] = values
-	if plain := normalizeHeader(name); c.vouched[plain] == nil {
+	if plain := route.NormalizeHeader(name); c.vouched[plain] == nil {
 		c.vouched[plain] = nil // dropClaims looks for this spelling
 	}
+}
+
+// vouchForRequestID gives a request an X-Request-ID like that of ingress-nginx, unless it has one.
+func (c *call) vouchForRequestID() {
+	if c.visit.RequestID = c.visit.Request.Header.Get("X-Request-Id"); c.visit.RequestID == "" {
+		c.visit.RequestID = fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64())
+	}
+	c.vouchForHeader("X-Request-Id", c.visit.RequestID)
+}
+
+// setHSTS tells a client that has come by HTTPS to keep to it, if the port is to, and reports whether it has.
+func (c *call) setHSTS(h http.Header) bool {
+	if c.settings.HSTS == "" || c.visit.Scheme != "https" {
+		return false
+	}
+	h.Set("Strict-Transport-Security", c.settings.HSTS)
+	return true
 }
 
 // replaceClaims puts what has been vouched for in the place of what the client says.
@@ -65,20 +87,14 @@ func (c *call) replaceClaims(h http.Header) {
 	}
 }
 
-// dropClaims removes what a client says of itself in the place of a proxy. To many programs, such as
-// those behind WSGI and FastCGI, X_Real_Ip is the same header as X-Real-Ip, and Proxy sets HTTP_PROXY.
+// dropClaims removes what a client says of itself in the place of a proxy or a login server.
 func (c *call) dropClaims(h http.Header) {
 	for name := range h {
-		plain := normalizeHeader(name)
-		_, vouched := c.vouched[plain]
-		if vouched || plain == "Forwarded" || plain == "X-Real-Ip" || strings.HasPrefix(plain, "X-Forwarded-") || plain == "Proxy" && c.Owner.Kind == route.KindIngress {
+		plain := route.NormalizeHeader(name)
+		if _, vouched := c.vouched[plain]; vouched || c.Withholds(c.backend, plain) {
 			delete(h, name)
 		}
 	}
-}
-
-func normalizeHeader(name string) string {
-	return http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-"))
 }
 
 // trailed is the body of a request whose trailers, as far as they were announced, are passed on at its end.
@@ -129,6 +145,9 @@ func rewriteAnswer(resp *http.Response) error {
 	}
 	c.watchSilence(resp)
 	c.passCookies(resp)
+	if c.setHSTS(c.answer) { // again: an answer with status 1xx empties the header
+		resp.Header.Del("Strict-Transport-Security")
+	}
 	c.backend.Filters.CORS.SetHeaders(resp.Header, resp.Request.Header)
 	route.EditHeader(resp.Header, c.backend.Filters.Response)
 	c.answer["Content-Type"] = nil // the pod's is added to it; without one the server would guess

@@ -64,8 +64,9 @@ func (b *buffers) Put(one []byte) { b.pool.Put((*buffer)(one)) }
 // serveRequest answers a request that has come to a port.
 func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *servedPort) {
 	r.URL.Path = cmp.Or(r.URL.Path, "/") // of "GET http://host": rules must see what the pod gets
-	visit, known := port.proxies.FindClient(newVisit(r, port.Number))
-	c := &call{visit: visit, targets: port.targets}
+	visit, known := port.settings.Proxies.FindClient(newVisit(r, port.Number))
+	c := &call{visit: visit, targets: port.targets, settings: &port.settings}
+	c.setHSTS(w.Header())
 	if h.accessLog != nil {
 		rec := &recorder{ResponseWriter: w}
 		w = rec
@@ -82,9 +83,16 @@ func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *ser
 		refuseRequest(w, r, "no Ingress or route leads "+c.visit.Host+r.URL.Path+" anywhere", http.StatusNotFound)
 		return
 	}
-	if fault := port.proxies.Fault; fault != "" && c.Options.Access.ListsAddresses() {
+	if fault := port.settings.Proxies.Fault; fault != "" && c.Options.Access.ListsAddresses() {
 		refuseRequest(w, r, "the Ingress lets nobody in: "+fault, http.StatusServiceUnavailable)
 		return
+	}
+	if c.Owner.Kind == route.KindIngress {
+		if r.Method == http.MethodTrace || r.Method == http.MethodConnect { // as in nginx: TRACE would show what a login server tells the pod
+			refuseRequest(w, r, http.StatusText(http.StatusMethodNotAllowed), http.StatusMethodNotAllowed)
+			return
+		}
+		c.vouchForRequestID()
 	}
 	h.serveRule(w, r, c)
 }
@@ -123,6 +131,7 @@ func (h *handler) serveRule(w http.ResponseWriter, r *http.Request, c *call) {
 	}
 	defer leave()
 	clear(w.Header()) // those of CORS were for a refusal
+	c.setHSTS(w.Header())
 	if answerWithoutPod(w, r, c) {
 		return
 	}

@@ -144,13 +144,13 @@ func (s *server) forgetObject(key feed.Key) {
 
 func (s *server) translateIngresses() {
 	byClass := map[types.UID][]*networkingv1.Ingress{}
-	s.proxies = map[types.UID]route.Proxies{}
+	s.settings = map[types.UID]route.Settings{}
 	for key, obj := range s.objects {
 		switch obj := obj.(type) {
 		case *networkingv1.Ingress:
 			byClass[key.Class] = append(byClass[key.Class], obj)
 		case *networkingv1.IngressClass:
-			s.proxies[key.Class] = route.ReadProxies(obj)
+			s.settings[key.Class] = route.ReadSettings(obj)
 		}
 	}
 	s.tables = map[types.UID]*route.Table{}
@@ -161,10 +161,10 @@ func (s *server) translateIngresses() {
 
 func (s *server) translateGateways() {
 	plan := gateway.Translate(slices.Collect(maps.Values(s.objects)), &s.reader, time.Time{}) // it passes over other kinds
-	s.gatewayPorts = map[feed.PortKey]*route.Port{}
+	s.gatewayPorts = map[feed.PortKey]servedPort{}
 	for _, g := range plan.Gateways {
 		for _, p := range g.Ports {
-			s.gatewayPorts[feed.NewPortKey(g, p)] = p
+			s.gatewayPorts[feed.NewPortKey(g, p)] = servedPort{Port: p, settings: route.Settings{Proxies: g.Proxies}}
 		}
 	}
 	s.backends.pods.keepTransports(plan.TLSKeys)
@@ -176,12 +176,13 @@ func (s *server) findPort(key feed.PortKey) (*servedPort, error) {
 	if key.OfIngresses {
 		for _, p := range feed.ListIngressPorts(cmp.Or(s.tables[key.Owner], &route.Table{})) {
 			if p.Number == key.Number {
-				port = p
+				port = servedPort{Port: p, settings: s.settings[key.Owner]}
 			}
 		}
 	}
-	if port == nil {
+	if port.Port == nil {
 		return nil, fmt.Errorf("port %d of %s: no object asks for it", key.Number, key.Owner)
 	}
-	return &servedPort{port, s.targets, s.proxies[key.Owner]}, nil
+	port.targets = s.targets
+	return &port, nil
 }

@@ -39,8 +39,8 @@ type socket struct {
 type servedPort struct {
 	*route.Port
 
-	targets targets
-	proxies route.Proxies
+	targets  targets
+	settings route.Settings
 }
 
 // openSocket serves a port on sockets of the daemon's, whose files it closes. Its goroutines are in
@@ -129,7 +129,7 @@ func (s *server) openStreams(ctx context.Context, files []*os.File, sock *socket
 
 // serveConn has a connection served once its client is known.
 func (s *server) serveConn(ctx context.Context, conn net.Conn, port *servedPort, serve func(net.Conn)) {
-	client, err := acceptProxy(ctx, conn, &port.proxies)
+	client, err := acceptProxy(ctx, conn, &port.settings.Proxies)
 	if err != nil {
 		s.log.DebugContext(ctx, "connection of a proxy failed", "proxy", conn.RemoteAddr(), "err", err)
 		_ = conn.Close() // nothing is lost

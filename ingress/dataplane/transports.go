@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"slices"
 	"sync"
@@ -28,10 +29,11 @@ const (
 
 // way leads to pods, or out of the cluster. The connections of one serve no other.
 type way struct {
-	check dialCheck       // may be nil
-	plain *http.Transport // HTTP/1.1, and HTTP/2 where the pod offers it by TLS
-	http2 *http.Transport // HTTP/2 without TLS, for gRPC
-	http1 *http.Transport // for an Upgrade, which HTTP/2 does not have
+	check   dialCheck                               // may be nil
+	confirm func(context.Context, netip.Addr) error // is asked once there is a connection; may be nil
+	plain   *http.Transport                         // HTTP/1.1, and HTTP/2 where the pod offers it by TLS
+	http2   *http.Transport                         // HTTP/2 without TLS, for gRPC
+	http1   *http.Transport                         // for an Upgrade, which HTTP/2 does not have
 
 	mu       sync.Mutex // guards the field below
 	verified map[verifiedKey]*http.Transport
@@ -61,7 +63,17 @@ func (w *way) dial(ctx context.Context, network, address string) (net.Conn, erro
 	if c := findCall(ctx); c != nil {
 		d.Timeout = cmp.Or(c.Options.ConnectTimeout, dialTimeout)
 	}
-	return d.DialContext(ctx, network, address)
+	conn, err := d.DialContext(ctx, network, address)
+	if err != nil || w.confirm == nil {
+		return conn, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, d.Timeout)
+	defer cancel()
+	if err := w.confirm(ctx, readAddress(conn.RemoteAddr().String())); err != nil {
+		_ = conn.Close() // nothing has been sent
+		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
+	}
+	return conn, nil
 }
 
 func (w *way) newTransport(c *tls.Config, http2 bool) *http.Transport {

@@ -83,6 +83,10 @@ const (
 const ErrForeign Refusal = "its endpoints are pods of another namespace that a NetworkPolicy isolates, or addresses that may lead to such: " +
 	"of Services, node ports, host ports or unknown pods. Make the Ingress or the route in the namespace of the pods"
 
+// ErrStranger is that of a backend whose auth-url is served by an Ingress that could be an impostor's.
+const ErrStranger Refusal = "an Ingress of another namespace serves its auth-url. If that is the login server's, list that namespace in the annotation " +
+	route.LoginNamespacesAnnotation + " of this Ingress, or let auth-url name the Service"
+
 // ErrTooMany is that of a backend whose namespace has used up its share of endpoints.
 const ErrTooMany Refusal = "the backends of its namespace have too many endpoints, counted for each port that a rule names"
 
@@ -162,6 +166,8 @@ const MaxMetrics = 4 << 20
 // answered with a bool, or to tell of Trouble.
 type Question struct {
 	Address netip.Addr
+	// Granted leaves out the externalIPs of Services, by which anybody can claim any address.
+	Granted bool
 	Trouble *Trouble
 }
 

@@ -34,7 +34,7 @@ type Key struct {
 	Kind string
 	types.NamespacedName
 
-	// Class is the IngressClass at whose own addresses an Ingress is served, or for whose ports a class names the proxies; empty: there is none.
+	// Class is the IngressClass at whose own addresses an Ingress is served, or for whose ports a class has the settings; empty: there is none.
 	Class types.UID `json:",omitempty"`
 }
 

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"encoding/hex"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -66,6 +67,13 @@ func (t *translator) addGateway(obj *gatewayv1.Gateway) *gateway {
 	}
 	if i := obj.Spec.Infrastructure; i != nil && i.ParametersRef != nil {
 		g.refused = newFault(gatewayv1.GatewayReasonInvalidParameters, "it has a parametersRef, and %s takes none", Controller)
+	}
+	if route.NamesProxies(obj) {
+		g.out.Proxies = route.ReadProxies(kindGateway, obj)
+		g.inputs = append(g.inputs, fmt.Sprint(g.out.Proxies)) // annotations make no new generation
+		if why := g.out.Proxies.Fault; why != "" {             // pods would take the proxy for the client
+			g.refused = newFault(gatewayv1.GatewayReasonInvalidParameters, "%s", why)
+		}
 	}
 	for _, a := range obj.Spec.Addresses {
 		ip, err := netip.ParseAddr(a.Value)

@@ -243,6 +243,21 @@ HTTPRoute a/r: {parentRefs: [{name: foreign}, {name: gw}], rules: [{backendRefs:
 	}
 }
 
+func TestAGatewayWhoseProxiesCannotBeReadIsNotServed(t *testing.T) {
+	t.Parallel()
+	versions := map[string]bool{}
+	for list, served := range map[string]bool{"10.0.0.0/8": true, "10.0.0.1": true, "cloudflare": false, "": false} {
+		all := gatewaytest.Parse(t, "Gateway a/gw: {gatewayClassName: skein, listeners: [{name: http, port: 80, protocol: HTTP}]}")
+		all[0].SetAnnotations(map[string]string{"mesh.skein.dev/trusted-proxies": list})
+		plan := gateway.Translate(all, cluster{}, time.Unix(1, 0))
+		g, faults := plan.Gateways[0], strings.Join(listFaults(plan), ", ")
+		if (len(g.Ports) > 0) != served || strings.Contains(faults, "Accepted=InvalidParameters") == served || served && versions[g.Version] {
+			t.Errorf("%q: %d ports, version %s, faults: %s", list, len(g.Ports), g.Version, faults)
+		}
+		versions[g.Version] = true
+	}
+}
+
 func TestEveryGatewayHasANameForItsService(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}

@@ -76,7 +76,9 @@ func (a *Access) readAddresses(i *networkingv1.Ingress) (faults []fault) {
 		} else if has && len(ranges) == 0 { // as a template makes it of empty values
 			faults = append(faults, fault{key, "has no address"})
 		}
-		*list.to = append(*list.to, ranges...)
+		if len(ranges) > 0 { // allowlist takes the place of its old name
+			*list.to = ranges
+		}
 	}
 	return faults
 }
@@ -123,6 +125,9 @@ func readRanges(text string) (out []netip.Prefix, err error) {
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read range %q: %w", one, err)
+		}
+		if p.Addr().Is4In6() && p.Bits() >= 96 { // no client's address has that form
+			p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
 		}
 		out = append(out, p.Masked())
 	}

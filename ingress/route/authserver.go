@@ -28,6 +28,8 @@ type AuthServer struct {
 	SignIn string
 	// AlwaysSetCookie passes the server's cookies on also with an error.
 	AlwaysSetCookie bool
+
+	namespaces []string // whose Ingresses may answer for it, beside its own
 }
 
 // SentFrom is the value of the header X-Sent-From in requests to an [AuthServer].
@@ -46,7 +48,7 @@ func (g *guardReader) readAuthServer() *AuthServer {
 	if !has {
 		return nil
 	}
-	a := &AuthServer{}
+	a := &AuthServer{namespaces: splitList(g.ingress.Annotations[LoginNamespacesAnnotation])}
 	if a.Backend.Service.Namespace = g.ingress.Namespace; !a.readURL(text) {
 		g.noteFault("auth-url", "is no URL of HTTP or HTTPS whose host is a name or $host, with variables that are known here")
 		return nil
@@ -132,36 +134,22 @@ func (r *Rule) FindAuthTarget(v Visit) *url.URL {
 
 // FindAuthRule returns the rule that serves a request to the [AuthServer] of guarded; nil: there is none. A rule
 // that only catches what others leave is not taken for the server, since it may answer 200 to all.
-func (t *Table) FindAuthRule(guarded *Rule, host string, r *http.Request) *Rule {
-	found, own := t.Find(host, r), guarded.Options.Access.Server.Backend.Host == ""
+//
+// Any namespace can claim any host and path, and nothing tells the server's from an impostor. So a rule of another one is
+// taken only if guarded or trusted names that; else stranger is true. To pass over it would not do: it may be the
+// server's, and the next rule a site's.
+func (t *Table) FindAuthRule(guarded *Rule, host string, r *http.Request, trusted []string) (found *Rule, stranger bool) {
+	server := guarded.Options.Access.Server
+	found, own := t.Find(host, r), server.Backend.Host == ""
 	if found == nil || found.fallback || own && found.host != guarded.host || !own && found.host == "" {
-		return nil
+		return nil, false
 	}
-	if found.Owner.Namespace == guarded.Owner.Namespace {
-		return found
+	switch namespace, a := found.Owner.Namespace, &found.Options.Access; {
+	case namespace == guarded.Owner.Namespace:
+	case !own && (len(a.Allowed) > 0 || a.Certificate != nil): // a tenant could borrow the address or the certificate of its visitors
+		return nil, false
+	case !slices.Contains(server.namespaces, namespace) && !slices.Contains(trusted, namespace):
+		return nil, true
 	}
-	// Else a tenant could borrow the address or the certificate of its visitors.
-	if a := &found.Options.Access; !own && (len(a.Allowed) > 0 || a.Certificate != nil) || t.isContested(found, host, r, own) {
-		return nil
-	}
-	return found
-}
-
-// isContested reports whether a rule takes the request to an [AuthServer] from one of another namespace, which may be
-// the real server's. Age does not tell: an old Ingress can be edited. A rule for all paths is taken for a site, not for
-// the server, on the guarded host itself and on a wildcard.
-func (t *Table) isContested(found *Rule, host string, r *http.Request, own bool) bool {
-	path := mergeSlashes(r.URL.Path)
-	for name := range t.listNames(host) {
-		if name != found.host && (own || name == "") { // FindAuthRule would not take its rules
-			continue
-		}
-		for _, rival := range t.byHost[name] {
-			isSite := rival.fallback || rival.Options.Access.Server != nil || (own || name != found.host) && rival.Match.Path.matches("/")
-			if !isSite && rival.Owner.Namespace != found.Owner.Namespace && rival.Match.matches(r, path) {
-				return true
-			}
-		}
-	}
-	return false
+	return found, false
 }

@@ -109,16 +109,25 @@ func (t *Table) spreadClientChecks() {
 // FindClientAuthorities reports whether the clients of a host are asked for a certificate, and returns the Secret
 // whose authorities they are told of; empty: they may choose any.
 func (t *Table) FindClientAuthorities(host string) (secret types.NamespacedName, asked bool) {
+	if len(t.clientChecks) == 0 {
+		return secret, false
+	}
+	known := false
 	for name := range t.listNames(host) {
-		if all := t.clientChecks[name]; all != nil {
-			if !all.mixed {
-				secret = all.oldest.Secret
-			}
-			return secret, true
-		}
-		if len(t.byHost[name]) > 0 { // an Ingress for all hosts is not to make every browser ask its user
+		if name == "" && known { // an Ingress for all hosts is not to make every browser ask its user
 			break
 		}
+		if all := t.clientChecks[name]; all != nil {
+			if all.mixed || asked && secret != all.oldest.Secret {
+				return types.NamespacedName{}, true
+			}
+			secret, asked = all.oldest.Secret, true
+		}
+		rules := t.byHost[name]
+		if slices.ContainsFunc(rules, func(r *Rule) bool { return !r.Match.Path.Exact && r.Match.Path.matches("/") }) {
+			break // nothing is left to the wildcard
+		}
+		known = known || len(rules) > 0
 	}
-	return secret, false
+	return secret, asked
 }

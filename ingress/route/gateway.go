@@ -21,6 +21,8 @@ type Gateway struct {
 	Addresses []string
 	// Ports are empty while it cannot be served. It keeps its Service, and so its addresses.
 	Ports []*Port
+	// Proxies are in front of a Gateway of the Gateway API. A class has them in its [Settings].
+	Proxies Proxies
 	// Version is equal on peers that have read the same generations of its objects.
 	Version string
 }

@@ -103,6 +103,9 @@ func isHarmlessSnippet(text string) bool {
 }
 
 func isHarmlessDirective(name string) bool {
+	if strings.HasSuffix(name, "_input_headers") { // the pod would get the client's
+		return false
+	}
 	return slices.Contains([]string{
 		"if", "location", "set", "add_header", "expires", "charset", "access_log", "error_log", "log_not_found", "server_tokens", "default_type",
 		"proxy_set_header", "proxy_hide_header", "proxy_pass_header", "proxy_http_version", "proxy_redirect", "proxy_request_buffering",

@@ -63,7 +63,7 @@ func TestAGuardThatIsNotCarriedOutClosesTheIngressUntilItsOwnerSaysOtherwise(t *
 func TestWhatKeepsNobodyOutIsOnlyNamed(t *testing.T) {
 	t.Parallel()
 	for annotations, named := range map[string]int{
-		"~limit-rate=5|~limit-whitelist=10.0.0.0/8": 1, "~auth-url=http://sso|~auth-cache-key=$http_cookie|~auth-keepalive=5": 2,
+		"~limit-rate=5|~limit-whitelist=10.0.0.0/8": 1, "~auth-url=http://sso|~auth-cache-key=$http_cookie|~auth-cache-duration=200 5m|~auth-keepalive=5": 3,
 		"~enable-modsecurity=false": 1, "~enable-global-auth=false": 1, "~proxy-ssl-verify=off": 1, "~server-snippet=": 1,
 		"~configuration-snippet=# deny all;\nmore_set_headers \"X-Frame-Options: deny; a\";\nif ($a) { add_header B ${b}; return 204; }": 1,
 		"~proxy-body-size=1Mi": 1, "~proxy-read-timeout=1s": 1, "~canary-weight=100%": 1, "~backend-protocol=FCGI": 1, "~enable-cors=yes": 1,
@@ -94,8 +94,8 @@ func TestAnAuthURLBorrowsNoVisitorsRightsForAnotherNamespace(t *testing.T) {
 		theirs := annotate(annotation)
 		theirs.Namespace, theirs.Spec.Rules[0].Host = "other", "b.example"
 		table := route.NewTable([]*networkingv1.Ingress{annotate("~auth-url=https://b.example/"), theirs})
-		if got := table.FindAuthRule(table.Find("a.example", get("/")), "b.example", get("/")) != nil; got != allowed {
-			t.Errorf("an Ingress with %s is asked: %t", annotation, got)
+		if got, _ := table.FindAuthRule(table.Find("a.example", get("/")), "b.example", get("/"), []string{"other"}); (got != nil) != allowed {
+			t.Errorf("an Ingress with %s is asked: %t", annotation, got != nil)
 		}
 	}
 }

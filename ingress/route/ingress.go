@@ -24,6 +24,7 @@ func NewTable(all []*networkingv1.Ingress) *Table {
 	t := &Table{
 		byHost: map[string][]*Rule{}, certificates: map[string]types.NamespacedName{}, secrets: map[string][]types.NamespacedName{},
 		loneCanaries: map[types.NamespacedName][]string{}, clientChecks: map[string]*hostChecks{},
+		shadowed: map[types.NamespacedName][]string{}, guarded: map[site]bool{},
 	}
 	sorted := slices.SortedFunc(slices.Values(all), CompareAge)
 	ordinary := slices.DeleteFunc(slices.Clone(sorted), func(i *networkingv1.Ingress) bool { return readCanary(i) != nil })
@@ -37,9 +38,86 @@ func NewTable(all []*networkingv1.Ingress) *Table {
 			t.addCanary(i, c)
 		}
 	}
+	t.closeHosts(ordinary)
 	t.spreadClientChecks()
+	t.spreadIdentity()
 	t.Sort(compareRules)
+	for _, rules := range t.byHost {
+		t.noteGuards(rules)
+	}
+	t.fallback = t.chooseFallback(ordinary)
 	return t
+}
+
+// chooseFallback returns the oldest default backend whose namespace has no guard on its hosts: under another name,
+// clients would get past that. nil: there is none.
+func (t *Table) chooseFallback(all []*networkingv1.Ingress) *Rule {
+	for _, i := range all {
+		if b := i.Spec.DefaultBackend; b == nil || b.Service == nil {
+			continue
+		}
+		hosts := listHosts(i)
+		if slices.ContainsFunc(hosts, func(host string) bool { return t.guarded[site{host, i.Namespace}] }) {
+			continue
+		}
+		for _, r := range t.byHost[hosts[0]] {
+			if r.fallback && r.Owner.Namespace == i.Namespace && r.Owner.Name == i.Name {
+				return r
+			}
+		}
+	}
+	return nil
+}
+
+// site is what a namespace has on a host.
+type site struct{ host, namespace string }
+
+// closeHosts closes all that a namespace has on the hosts of an Ingress which a server-snippet closes: in nginx that
+// is for the host, whatever paths the Ingress has.
+func (t *Table) closeHosts(all []*networkingv1.Ingress) {
+	closed := map[site]string{}
+	for _, i := range all {
+		if key := findClosingServerSnippet(i); key != "" {
+			for _, host := range listHosts(i) {
+				closed[site{host, i.Namespace}] = "annotation " + key + " of Ingress " + i.Name + ", which has the same host, is not carried out here"
+			}
+		}
+	}
+	for host, rules := range t.byHost {
+		for _, r := range rules {
+			if a := &r.Options.Access; !r.Match.Path.isForChallenge() {
+				a.Closed = cmp.Or(a.Closed, closed[site{host, r.Owner.Namespace}])
+			}
+		}
+	}
+}
+
+// findClosingServerSnippet returns the name of that annotation; empty: there is none.
+func findClosingServerSnippet(i *networkingv1.Ingress) string {
+	waived := listWaived(i)
+	for _, key := range listForeign(i) {
+		if strings.Contains(key, "/server-snippet") && !waived[key] && restrictsAccess(key, i.Annotations[key], false) {
+			return key
+		}
+	}
+	return ""
+}
+
+// noteGuards notes who has guards among the sorted rules of a host, and which of these no request gets to.
+func (t *Table) noteGuards(rules []*Rule) {
+	first := map[Path]*Rule{}
+	for _, r := range rules {
+		m := r.Match.Path
+		key := Path{Text: m.Text, Exact: m.Exact, partial: m.partial, caseless: m.caseless}
+		first[key] = cmp.Or(first[key], r)
+		if r.Options.Access.isOpen() {
+			continue
+		}
+		t.guarded[site{r.host, r.Owner.Namespace}] = true
+		if older := first[key]; older.Owner != r.Owner && m.written != "" {
+			t.shadowed[r.Owner.NamespacedName] = append(t.shadowed[r.Owner.NamespacedName], r.host+m.written+" (Ingress "+older.Owner.String()+")")
+		}
+	}
 }
 
 func (t *Table) addRules(i *networkingv1.Ingress, regex regexHosts) {
@@ -55,9 +133,6 @@ func (t *Table) addRules(i *networkingv1.Ingress, regex regexHosts) {
 			Match:    Match{Path: path}, Options: options.forPath(i, path), host: strings.ToLower(host), reserved: reserved, fallback: fallback,
 		}
 		t.Add(r.host, r)
-		if fallback && t.fallback == nil {
-			t.fallback = r
-		}
 	}
 	var patterns, lent Patterns // what others ask for must not use up the room for its own
 	for _, r := range i.Spec.Rules {

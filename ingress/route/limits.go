@@ -30,7 +30,9 @@ func (g *guardReader) readLimits() Limits {
 		if err != nil {
 			g.noteFault(name, "is not understood: "+err.Error())
 		}
-		l.Exempt = append(l.Exempt, ranges...)
+		if len(ranges) > 0 { // allowlist takes the place of its old name
+			l.Exempt = ranges
+		}
 	}
 	return l
 }

@@ -45,7 +45,9 @@ type Options struct {
 	// ForwardedPrefix is told to the backend of a rewritten path, if it is set.
 	ForwardedPrefix string
 
-	rewrite string // like Redirect, AppRoot and ForwardedPrefix it may have variables, as $1
+	rewrite  string    // like Redirect, AppRoot and ForwardedPrefix it may have variables, as $1
+	identity headerSet // in which its login server names the user, also on a path that does not ask it
+	replaced headerSet // that a snippet would set
 }
 
 // Cookie describes the one that keeps a client with its pod.
@@ -140,7 +142,7 @@ func readOptions(i *networkingv1.Ingress) Options {
 	get := func(name string) string { return readText(i, name) }
 	access, _ := readAccess(i)
 	o := Options{
-		Access: access, Unlogged: !readFlag(i, "enable-access-log", true),
+		Access: access, Unlogged: !readFlag(i, "enable-access-log", true), identity: readIdentity(access.Server), replaced: readReplaced(i),
 		Protocol:   strings.ToUpper(get("backend-protocol")),
 		ForceHTTPS: readFlag(i, "force-ssl-redirect", false), PreferHTTPS: readFlag(i, "ssl-redirect", true),
 	}

@@ -119,10 +119,10 @@ func readRewrite(i *networkingv1.Ingress, path string) string {
 
 // hasDots reports whether a path has a part "." or "..". Clients resolve them before they ask; a
 // pod that does it later would answer for another path than the one that was looked up. Servers on
-// Windows end a part also at a backslash, and those of Java leave out what follows ";" in it.
+// Windows end a part also at a backslash, and those of Java leave out spaces, and what follows ";" in it.
 func hasDots(path string) bool {
 	for part := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' || r == '\\' }) {
-		if part, _, _ = strings.Cut(part, ";"); part == "." || part == ".." {
+		if part = trimPart(part); part == "." || part == ".." {
 			return true
 		}
 	}

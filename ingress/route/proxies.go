@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Annotations of an IngressClass.
+// Annotations of an IngressClass or a Gateway.
 const (
 	trustedProxiesAnnotation = "mesh.skein.dev/trusted-proxies"
 	proxyProtocolAnnotation  = "mesh.skein.dev/proxy-protocol"
@@ -19,28 +19,29 @@ type Proxies struct {
 	Trusted []netip.Prefix
 	// Protocol says that their connections begin with a header of HAProxy's PROXY protocol.
 	Protocol bool
-	// Fault says why none is believed although the class asks for it. Lists of addresses would then see the proxy.
+	// Fault says why none is believed although an annotation asks for it. Lists of addresses would then see the proxy.
 	Fault string
 }
 
-// NamesProxies reports whether a class has an annotation about them.
-func NamesProxies(class *networkingv1.IngressClass) bool {
-	_, trusts := class.Annotations[trustedProxiesAnnotation]
-	_, speaks := class.Annotations[proxyProtocolAnnotation]
+// NamesProxies reports whether an object has an annotation about them.
+func NamesProxies(obj metav1.Object) bool {
+	_, trusts := obj.GetAnnotations()[trustedProxiesAnnotation]
+	_, speaks := obj.GetAnnotations()[proxyProtocolAnnotation]
 	return trusts || speaks
 }
 
-// ReadProxies reads the annotations of a class.
-func ReadProxies(class *networkingv1.IngressClass) Proxies {
-	list, hasList := class.Annotations[trustedProxiesAnnotation]
-	text, hasProtocol := class.Annotations[proxyProtocolAnnotation]
+// ReadProxies reads the annotations of an object of that kind.
+func ReadProxies(kind string, obj metav1.Object) Proxies {
+	of := " of " + kind + " " + obj.GetName()
+	list, hasList := obj.GetAnnotations()[trustedProxiesAnnotation]
+	text, hasProtocol := obj.GetAnnotations()[proxyProtocolAnnotation]
 	trusted, _ := readRanges(list) // none if one cannot be read
 	protocol, ok := readBool(text)
 	switch {
 	case hasProtocol && !ok:
-		return Proxies{Fault: "annotation " + proxyProtocolAnnotation + " of IngressClass " + class.Name + " is neither true nor false"}
+		return Proxies{Fault: "annotation " + proxyProtocolAnnotation + of + " is neither true nor false"}
 	case (hasList || protocol) && len(trusted) == 0:
-		return Proxies{Fault: "annotation " + trustedProxiesAnnotation + " of IngressClass " + class.Name + " must list addresses or ranges, with commas between them"}
+		return Proxies{Fault: "annotation " + trustedProxiesAnnotation + of + " must list addresses or ranges, with commas between them"}
 	}
 	return Proxies{Trusted: trusted, Protocol: protocol}
 }

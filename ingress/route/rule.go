@@ -45,6 +45,8 @@ type Backend struct {
 	Filters Filters
 	// TLS says how the pods prove who they are; nil: they need not.
 	TLS *BackendTLS
+
+	identity headerSet // in which login servers name users to the Service, by any Ingress of the table
 }
 
 // BackendTLS is a BackendTLSPolicy (GEP-1897) together with the client certificate of a Gateway.

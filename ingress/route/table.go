@@ -22,9 +22,11 @@ type Table struct {
 	// The rest is of Ingresses alone.
 	certificates map[string]types.NamespacedName   // by host, which may have a wildcard: the Secret listed for it
 	secrets      map[string][]types.NamespacedName // by host: those with certificates of its Ingresses
-	fallback     *Rule                             // the oldest default backend, for what no other rule matches
+	fallback     *Rule                             // a default backend, for what no other rule matches
 	clientChecks map[string]*hostChecks            // by host
 	loneCanaries map[types.NamespacedName][]string // by Ingress: the paths that no other one has
+	shadowed     map[types.NamespacedName][]string // by Ingress: its guarded paths that an older one has
+	guarded      map[site]bool                     // those that have a rule with a guard
 }
 
 // NewListenerTable returns an empty table for a listener of a Gateway.
@@ -45,23 +47,37 @@ func (t *Table) IsEmpty() bool { return len(t.byHost) == 0 }
 
 // Find returns the rule for a request; nil if there is none. The host has no port. No rule is for a
 // path with "..": it could leave what a rule shows. What no rule of the host itself matches goes
-// by those of its wildcards, then by those for all hosts.
+// by those of its wildcards, then by those for all hosts. The rule may be a copy with the guards of another one.
 func (t *Table) Find(host string, r *http.Request) *Rule {
 	if hasDots(r.URL.Path) {
 		return nil
 	}
 	path := mergeSlashes(r.URL.Path)
-	for name := range t.listNames(host) {
-		for _, rule := range t.byHost[name] {
-			if rule.Match.matches(r, path) {
-				return rule
-			}
-			if rule.reserved != nil && rule.reserved.matches(path) {
-				return nil
-			}
+	for rule := range t.listRules(host) {
+		if rule.Match.matches(r, path) {
+			return t.guardReadings(rule, host, r.URL)
+		}
+		if rule.reserved != nil && rule.reserved.matches(path) {
+			break
 		}
 	}
-	return t.fallback
+	return nil
+}
+
+// listRules yields the rules that may get a host's requests, in their order.
+func (t *Table) listRules(host string) iter.Seq[*Rule] {
+	return func(yield func(*Rule) bool) {
+		for name := range t.listNames(host) {
+			for _, rule := range t.byHost[name] {
+				if !yield(rule) {
+					return
+				}
+			}
+		}
+		if t.fallback != nil {
+			yield(t.fallback)
+		}
+	}
 }
 
 // FindStream returns the rule for a connection whose client names the host, or none; nil if there
@@ -149,6 +165,11 @@ func (t *Table) ListSecrets() map[types.NamespacedName]bool {
 // its namespace has them, or another canary was first.
 func (t *Table) ListLoneCanaries(ingress types.NamespacedName) []string {
 	return slices.Sorted(slices.Values(t.loneCanaries[ingress]))
+}
+
+// ListShadowed returns the paths of an Ingress with a guard that an older one has too, each with that one's name.
+func (t *Table) ListShadowed(ingress types.NamespacedName) []string {
+	return slices.Sorted(slices.Values(t.shadowed[ingress]))
 }
 
 // maxHost is the length of the longest name (RFC 1035, 2.3.4).

@@ -138,11 +138,12 @@ func TestNoThirdNamespaceStandsInForALoginServer(t *testing.T) {
 		{"the guarded namespace", "ns", place("ns", "login.example", "/oauth2"), "login.example", "/"},
 	} {
 		table, got := route.NewTable([]*networkingv1.Ingress{shop, place("sso", c.host, c.path), c.two}), ""
-		if r := table.FindAuthRule(table.Find("shop.test", get("/")), "login.example", get("/oauth2/auth")); r != nil {
+		r, stranger := table.FindAuthRule(table.Find("shop.test", get("/")), "login.example", get("/oauth2/auth"), []string{"sso"})
+		if r != nil {
 			got = r.Owner.Namespace
 		}
-		if got != c.want {
-			t.Errorf("%s: namespace %q is asked, want %q", c.rule, got, c.want)
+		if got != c.want || stranger != (got == "") {
+			t.Errorf("%s: namespace %q is asked, want %q; a stranger: %t", c.rule, got, c.want, stranger)
 		}
 	}
 }

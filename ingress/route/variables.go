@@ -16,6 +16,8 @@ type Visit struct {
 	// Scheme, Host and Port are as the client knows them. Host has no port.
 	Scheme, Host string
 	Port         int
+	// RequestID is the client's X-Request-ID, or one that was made for it. Only Ingresses have one.
+	RequestID string
 }
 
 // Target returns the path and the query as the client wrote them.
@@ -79,6 +81,8 @@ func (r *Rule) findVariable(name string, v Visit) (value string, known bool) {
 		return strconv.Itoa(v.Port), true
 	case "remote_addr":
 		return v.Client.String(), true
+	case "req_id", "request_id":
+		return v.RequestID, true
 	case "request_method":
 		return v.Request.Method, true
 	case "request_uri":
