@@ -64,7 +64,9 @@ func (l *Lab) Up(ctx context.Context, m Mesh) error {
 				return err
 			}
 		}
-		if err := l.planPeers(ctx, s, m); err != nil {
+		ports := &portChooser{}
+		defer ports.release()
+		if err := l.planPeers(ctx, s, m, ports); err != nil {
 			return err
 		}
 		if err := ensureFabric(l.cfg.Dir, s); err != nil {
@@ -88,7 +90,7 @@ func (l *Lab) Up(ctx context.Context, m Mesh) error {
 }
 
 // planPeers adds the peers that are missing to s and chooses their ports.
-func (l *Lab) planPeers(ctx context.Context, s *state, m Mesh) error {
+func (l *Lab) planPeers(ctx context.Context, s *state, m Mesh, ports *portChooser) error {
 	full := len(s.listFull())
 	workers := len(s.Peers) - full
 	if m.Peers == 0 {
@@ -99,12 +101,15 @@ func (l *Lab) planPeers(ctx context.Context, s *state, m Mesh) error {
 	}
 	var err error
 	if s.Any == 0 {
-		if s.Any, err = freePort(ctx, 16443); err != nil {
+		if s.Any, err = ports.choose(ctx, 16443); err != nil {
 			return err
 		}
 	}
+	choosePort := func(number int) func(int) (int, error) {
+		return func(base int) (int, error) { return ports.choose(ctx, base+number) }
+	}
 	for i := 0; full < m.Peers; i++ {
-		added, err := l.planPeer(ctx, s, Peer{Name: "p" + strconv.Itoa(i+1), Address: s.peerAddress(i), Settings: m.Settings}, i+1)
+		added, err := l.planPeer(s, Peer{Name: "p" + strconv.Itoa(i+1), Address: s.peerAddress(i), Settings: m.Settings}, choosePort(i+1))
 		if err != nil {
 			return err
 		}
@@ -115,7 +120,7 @@ func (l *Lab) planPeers(ctx context.Context, s *state, m Mesh) error {
 		if err != nil {
 			return err
 		}
-		added, err := l.planPeer(ctx, s, Peer{Name: "w" + strconv.Itoa(i+1), Address: at, Worker: true, Settings: m.Settings}, maxPeers+i+1)
+		added, err := l.planPeer(s, Peer{Name: "w" + strconv.Itoa(i+1), Address: at, Worker: true, Settings: m.Settings}, choosePort(maxPeers+i+1))
 		if err != nil {
 			return err
 		}
@@ -124,40 +129,22 @@ func (l *Lab) planPeers(ctx context.Context, s *state, m Mesh) error {
 	return l.writeState(s)
 }
 
-// planPeer adds p to s unless there is one of that name, and returns how many it has added. The
-// ports that it would like begin at those of the lab.
-func (l *Lab) planPeer(ctx context.Context, s *state, p Peer, port int) (int, error) {
+// planPeer adds p to s unless there is one of that name, and returns how many it has added.
+// choosePort returns p's port in the range that begins at base.
+func (l *Lab) planPeer(s *state, p Peer, choosePort func(base int) (int, error)) (int, error) {
 	if _, err := s.findPeer(p.Name); err == nil {
 		return 0, nil
 	}
 	p.Dir, p.Cgroup, p.Outside, p.Network = filepath.Join(l.cfg.Dir, p.Name), l.peerCgroup(p.Name), s.Outside, s.Network
 	var err error
-	if p.API, err = freePort(ctx, 16443+port); err != nil {
+	if p.API, err = choosePort(16443); err != nil {
 		return 0, err
 	}
-	if p.Node, err = freePort(ctx, 20250+port); err != nil {
+	if p.Node, err = choosePort(20250); err != nil {
 		return 0, err
 	}
 	s.Peers = append(s.Peers, p)
 	return 1, nil
-}
-
-// freePort returns the preferred loopback port, or another if that is taken. The kernel's choice comes
-// last: any connection may get that one before the forwarder listens.
-func freePort(ctx context.Context, preferred int) (int, error) {
-	var lc net.ListenConfig
-	for _, port := range []int{preferred, preferred + 1000, preferred + 2000, preferred + 3000, 0} {
-		ln, err := lc.Listen(ctx, "tcp", loopbackAddress(port))
-		if err != nil {
-			continue
-		}
-		got := ln.Addr().(*net.TCPAddr).Port
-		if err := ln.Close(); err != nil {
-			return 0, fmt.Errorf("find a free port: %w", err)
-		}
-		return got, nil
-	}
-	return 0, errors.New("find a free port: there is none on loopback")
 }
 
 // makePeer starts p as the first peer of a new mesh, or joins it to the mesh there is.
