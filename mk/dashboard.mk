@@ -1,10 +1,17 @@
 # The dashboard's assets and its test in a browser. Both need Node.js 20 or newer; `make build` does not.
 # Included by ../Makefile; paths are from the module's root.
 
-.PHONY: dashboard browser browser-large
+.PHONY: dashboard browser browser-large lint-web
 
 dashboard: ## build dashboard/assets from dashboard/web, to be committed
 	cd dashboard/web && npm ci --silent && npx prettier --log-level warn --write . ../../tests/browser && node build.js
+
+# npm writes this file last.
+dashboard/web/node_modules/.package-lock.json: dashboard/web/package-lock.json
+	cd dashboard/web && npm ci --silent
+
+lint-web: dashboard/web/node_modules/.package-lock.json
+	cd dashboard/web && npx eslint . && npx tsc
 
 browser: build images ## a person's tasks in the dashboard, in Chromium, on a lab of its own [SCREENSHOTS=dir]
 	@./provision/deps.sh browser

@@ -38,3 +38,11 @@ export function predictLoss(mesh, peer) {
   const roles = listRoles(mesh, peer);
   return { stops: false, text: `The mesh goes on${roles.length ? `; others take over ${roles.join(', ')}` : ''}.` };
 }
+
+/** Returns the problems of the mesh's machines and backups. */
+export function listMeshProblems(mesh) {
+  const ofPeers = listMachines(mesh).flatMap((peer) =>
+    (peer.troubles ?? []).map((t) => ({ level: judgePeer(peer), title: `${peer.name}: ${t.message}`, remedy: t.remedy })),
+  );
+  return mesh.backups?.problem ? [...ofPeers, { level: 'busy', title: 'Backups fail', detail: mesh.backups.problem }] : ofPeers;
+}

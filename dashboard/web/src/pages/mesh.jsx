@@ -1,13 +1,13 @@
 // The mesh: its machines, their votes and roles, and what is cut off.
 import { useState } from 'preact/hooks';
 import { useCluster, useMesh } from '../api/cluster.js';
-import { isVoter, judgeMesh, judgePeer, listMachines, listRoles } from '../decide/mesh.js';
+import { isVoter, judgeMesh, judgePeer, listMachines, listMeshProblems, listRoles } from '../decide/mesh.js';
 import { Age, Card, Empty, Facts, Loaded, Page, Select, Status, Table } from '../parts/basics.jsx';
 import { Icon } from '../parts/icon.jsx';
+import { Problems } from '../parts/problems.tsx';
 import { linkToObject } from '../router.js';
 import { LossForecast } from './meshloss.jsx';
 import { MeshGraph, SightTable } from './meshsight.jsx';
-import { listMeshProblems, Problems } from './overview.jsx';
 
 function PeerTable({ mesh }) {
   const { kinds, can } = useCluster();

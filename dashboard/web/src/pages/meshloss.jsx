@@ -5,7 +5,7 @@ import { formatPath, ifAbsent, read } from '../api/request.js';
 import { count } from '../decide/format.js';
 import { predictLoss } from '../decide/mesh.js';
 import { Loaded } from '../parts/basics.jsx';
-import { Problems } from './overview.jsx';
+import { Problems } from '../parts/problems.tsx';
 
 const maxPods = 300;
 const isReady = (pod) => pod.status.conditions?.some((c) => c.type === 'Ready' && c.status === 'True');

@@ -2,61 +2,18 @@
 import { useCluster, useMesh } from '../api/cluster.js';
 import { useLive } from '../api/live.js';
 import { checks, surveyKind, surveyPods } from '../api/problems.js';
-import { judgeMesh, judgePeer, listMachines } from '../decide/mesh.js';
-import { Card, Empty, Loaded, Page, Prose } from '../parts/basics.jsx';
+import { judgeMesh, judgePeer, listMachines, listMeshProblems } from '../decide/mesh.js';
+import { Card, Empty, Loaded, Page } from '../parts/basics.jsx';
 import { Figures } from '../parts/figures.jsx';
 import { Icon } from '../parts/icon.jsx';
-import { linkToList, linkToObject } from '../router.js';
+import { Problems } from '../parts/problems.tsx';
 import { EventTable } from './events.jsx';
 import { describeScope, workloadKinds } from './lists.jsx';
-
-/** Returns the problems of the mesh's machines and backups. */
-export function listMeshProblems(mesh) {
-  const ofPeers = listMachines(mesh).flatMap((peer) =>
-    (peer.troubles ?? []).map((t) => ({ level: judgePeer(peer), title: `${peer.name}: ${t.message}`, remedy: t.remedy })),
-  );
-  return mesh.backups?.problem ? [...ofPeers, { level: 'busy', title: 'Backups fail', detail: mesh.backups.problem }] : ofPeers;
-}
 
 /** Returns the problem of a mesh that has lost its quorum, or would at the next failure; else none. */
 function listQuorumProblems(mesh) {
   const isAtRisk = !mesh.quorum || (mesh.tolerates === 0 && mesh.store.voters?.length > 1);
   return isAtRisk ? [{ level: 'bad', title: `The mesh: ${mesh.outlook}` }] : [];
-}
-
-/** Lists problems, the gravest first. */
-export function Problems({ problems }) {
-  const sorted = problems.toSorted((a, b) => (b.level === 'bad') - (a.level === 'bad'));
-  return (
-    <ul class="problems">
-      {sorted.map(({ level, title, detail, remedy, kind, samples = [], total, filter }) => (
-        <li class={level}>
-          <Icon name={level} />
-          <div>
-            <h3>{title}</h3>
-            {detail && <p>{detail}</p>}
-            {remedy && (
-              <p>
-                <Prose text={remedy} />
-              </p>
-            )}
-            {samples.length > 0 && (
-              <p class="chips">
-                {samples.map((meta) => (
-                  <a href={linkToObject(kind, meta)}>
-                    {meta.namespace}/{meta.name}
-                  </a>
-                ))}
-                {total > samples.length && (
-                  <a href={linkToList(kind, { filter })}>and {(total - samples.length).toLocaleString('en')} more</a>
-                )}
-              </p>
-            )}
-          </div>
-        </li>
-      ))}
-    </ul>
-  );
 }
 
 function Tile({ title, href, part, whole, note, level = part < whole ? 'busy' : 'good' }) {
