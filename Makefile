@@ -13,10 +13,15 @@ LDFLAGS  = -s -w -X main.version=$(VERSION) $(KUBE_VERSION)
 AS_BUILT = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build client witness images engines up down test test-vm sim chaos chaos-load nightly nightly-tests bench lint generate clean
+.PHONY: help deps build client witness images engines up down check test test-cluster test-vm sim chaos chaos-load nightly nightly-tests bench lint lint-go lint-shell vulncheck generate clean
+
+# The groups of `make help`. A target that is in none of them is a long suite.
+DAILY    = up down build check test test-cluster lint generate dashboard clean help
+BUILDING = deps programs images engines client witness install uninstall box
+RELEASE  = nightly vulncheck release test-packages test-upgrade
 
 help: ## list the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
+	@awk -v groups='Every day=$(DAILY);Build and install=$(BUILDING);Release=$(RELEASE)' -v rest='Long suites and benchmarks' -f mk/help.awk $(MAKEFILE_LIST)
 
 # Who only builds, or starts a lab, is not asked for the tools of the tests.
 NEEDS = $(if $(filter-out build programs install up,$(MAKECMDGOALS)),test,$(if $(filter up,$(MAKECMDGOALS)),lab,build))
@@ -64,19 +69,28 @@ up: build images ## a mesh of three peers on this machine, ready to use
 down: ## take the mesh of `make up` away
 	@bin/skein lab down
 
-# Packages whose tests run containers or a whole mesh: one at a time, alone.
-ALONE = ./engine ./kubelet/real ./lab ./tests/compat ./tests/e2e
+# Packages whose tests run containers or a whole cluster: one at a time, alone.
+CONTAINERS = ./engine ./kubelet/real ./lab
+CLUSTERS = ./tests/compat ./tests/e2e
 # The race detector makes these many times slower; `make nightly` runs them with it.
 UNRACED = . ./apiserver ./cli
+# Packages whose tests take a minute or more, which `make check` leaves out.
+SLOW = ./apiserver ./cli ./controllers ./daemon ./tests/...
 # Lint vets; go test would do so again, with all that we depend on: minutes.
 GOTEST = $(GO) test -vet=off
+# $(call except,PATTERNS) lists all other packages.
+except = $$($(GO) list ./... | grep -vxF "$$($(GO) list $(1))")
 
-test: build images engines ## all tests, most with the race detector; those that run containers or a mesh last, one at a time
-	$(GOTEST) -race -timeout 40m $$($(GO) list ./... | grep -vxF "$$($(GO) list $(ALONE) $(UNRACED))")
-	$(AS_BUILT) $(GOTEST) -timeout 40m $(UNRACED)
-	$(AS_BUILT) $(GOTEST) ./gossip # all its seeds; few of them run under the race detector
-	$(AS_BUILT) $(GOTEST) ./tests/sim -run TestHistories # likewise
-	$(GOTEST) -race -timeout 40m -count 1 -p 1 $(ALONE)
+check: lint ## lint, then the short tests; needs no root
+	$(AS_BUILT) $(GOTEST) -short $(call except,$(CONTAINERS) $(SLOW))
+
+test: build images ## all tests that need no containers, most with the race detector
+	$(GOTEST) -race -timeout 40m $(call except,$(CONTAINERS) $(CLUSTERS) $(UNRACED))
+	$(AS_BUILT) $(GOTEST) -timeout 40m $(UNRACED) ./gossip # few of gossip's seeds run under the race detector
+
+test-cluster: build images engines ## the tests that run containers or a whole cluster, one package at a time
+	$(AS_BUILT) $(GOTEST) -timeout 40m -count 1 -p 1 $(CLUSTERS) # they test bin/skein, which the race detector does not see
+	$(GOTEST) -race -timeout 40m -count 1 -p 1 $(CONTAINERS)
 
 test-vm: RUN ?= TestVM
 test-vm: build images ## stock Debian servers in QEMU: firewalls, Docker, power cuts, IPVS, volumes [RUN=TestVMStockServer]
@@ -92,7 +106,7 @@ chaos-load: build images ## pods and clients that take all CPU, disk and memory 
 	$(AS_BUILT) $(GO) run ./tests/chaos -load -peers 3 -minutes $(or $(MINUTES),30)
 
 # On two cores they take many hours; docs/conformance.md has the result of each.
-PARTS ?= test-vm docs-test oracle clients ecosystem gateway ingress-oracle clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
+PARTS ?= sim test-vm docs-test oracle clients ecosystem gateway ingress-oracle clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
 	conformance-dra chaos chaos-load browser browser-large test-packages test-upgrade test-vagrant test-provisioning nightly-tests
 
 nightly: ## what is too long for CI: run it before a release; a part that fails stops no other [PARTS=...]
@@ -116,8 +130,19 @@ nightly-tests: build images ## the Go tests that are too long for CI
 bench: build images ## figures: start, pods, memory, idle writes, requests, DNS
 	$(GO) run ./tests/bench
 
-lint: ## golangci-lint with the project's list
+lint: ## go mod tidy, shellcheck, eslint, tsc and golangci-lint
+	@./provision/deps.sh lint
+	$(GO) mod tidy -diff
+	$(MAKE) --no-print-directory lint-shell lint-web lint-go
+
+lint-go:
 	$(AS_BUILT) $$($(GO) tool -modfile=tools/go.mod -n golangci-lint) run ./...
+
+lint-shell:
+	git ls-files '*.sh' .ci/run ':!tests/fuzz/fuzz.sh' | xargs shellcheck -x
+
+vulncheck: ## known vulnerabilities in the code that we call; needs the network
+	$(AS_BUILT) $$($(GO) tool -modfile=tools/vulncheck/go.mod -n govulncheck) ./cmd/...
 
 generate: ## generated code, to be committed
 	./provision/generate.sh

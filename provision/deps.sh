@@ -5,6 +5,7 @@
 #   provision/deps.sh build  what `make build` and `make install` need
 #   provision/deps.sh lab    what `make up` needs
 #   provision/deps.sh        what `make test` needs
+#   provision/deps.sh lint   what `make lint` needs
 #   provision/deps.sh vm     what `make test-vm` needs as well
 #   provision/deps.sh vagrant  what `make test-vagrant` needs as well
 #   provision/deps.sh ansible  what `make test-provisioning` needs as well
@@ -88,10 +89,14 @@ fi
 if [[ ${RUNC_LINK:-} != dynamic && $family != arch ]]; then
 	need has_library libseccomp.a libseccomp-dev libseccomp-static -
 fi
-if [[ ${1:-} != build ]]; then
+if [[ ${1:-} == lint ]]; then
+	need has shellcheck shellcheck ShellCheck shellcheck
+	need has npm npm npm npm # eslint and tsc
+fi
+if [[ ${1:-} != build && ${1:-} != lint ]]; then
 	need has_static busybox busybox-static busybox busybox # the client of examples/hello
 fi
-if [[ ${1:-} != build && ${1:-} != lab ]]; then
+if [[ ${1:-} != build && ${1:-} != lab && ${1:-} != lint ]]; then
 	PATH=$PATH:/usr/sbin:/sbin
 	need has curl curl curl curl                      # a client outside of the lab
 	need has dbus-daemon dbus-daemon dbus-daemon dbus # the bus of the tests' stand-in for logind
