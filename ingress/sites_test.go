@@ -29,7 +29,7 @@ func listSites() []site {
 			{request: "GET /" + upgradeTo + "a/2, a/1", want: "101 / Upgrade=a/2, a/1", traefik: "500"},
 			{request: "POST /trailer\nTrailer: Sum", want: "200 /trailer trailer=1 2", nginx: "200 /trailer", traefik: "200 /trailer 2"},
 			{request: "TRACE /", want: "405", traefik: "200 /"},
-			{request: "CONNECT plain.example:80", want: "405"},
+			{request: "CONNECT plain.example:80", want: "405", nginx: "400", traefik: "200 /"},
 			// These could lead past a rule.
 			{request: "GET /" + upgradeTo + "a, H2C", want: "200 /", nginx: "101 / Upgrade=a, H2C", traefik: "500"},
 			{request: `GET /a\b#c`, want: "200 /a%5Cb%23c", nginx: `200 /a\b#c`, traefik: "400"},
