@@ -20,11 +20,11 @@ const (
 // externalIPs knows those that Services have, or had a moment ago. Any tenant can name any address there, and
 // could else answer for a server outside the cluster by giving it up just before it is checked.
 type externalIPs struct {
-	mu        sync.Mutex         // guards the fields below
-	holders   map[netip.Addr]int // Services
-	lingering map[netip.Addr]time.Time
-	overflown time.Time // until when some are missing in lingering
-	swept     time.Time
+	mu         sync.Mutex         // guards the fields below
+	holders    map[netip.Addr]int // Services
+	lingering  map[netip.Addr]time.Time
+	overflowed time.Time // until when some are missing in lingering
+	swept      time.Time
 }
 
 func newExternalIPs() *externalIPs {
@@ -68,7 +68,7 @@ func (e *externalIPs) noteChange(before, after any) {
 		if delete(e.holders, a); len(e.lingering) < maxLingering {
 			e.lingering[a] = now.Add(claimLingers)
 		} else {
-			e.overflown = now.Add(claimLingers)
+			e.overflowed = now.Add(claimLingers)
 		}
 	}
 }
@@ -77,5 +77,5 @@ func (e *externalIPs) noteChange(before, after any) {
 func (e *externalIPs) isClaimed(a netip.Addr, now time.Time) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.holders[a] > 0 || now.Before(e.lingering[a]) || now.Before(e.overflown)
+	return e.holders[a] > 0 || now.Before(e.lingering[a]) || now.Before(e.overflowed)
 }

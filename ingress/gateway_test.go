@@ -199,6 +199,21 @@ HTTPRoute ns/r: {parentRefs: [{name: gw}], rules: [{matches: [{path: {value: /ol
 	})
 }
 
+func TestAFilterThatIsNotKnownLeavesItsRequestsToNoOtherRule(t *testing.T) {
+	t.Parallel()
+	const web, login = "backendRefs: [{name: web, port: 80}]", "filters: [{type: ExtensionRef, extensionRef: {name: login}}]"
+	m := newMesh(t, onePeer, plainGateway+`
+HTTPRoute ns/guarded: {parentRefs: [{name: gw}], rules: [{matches: [{path: {value: /staff}}, {path: {value: /put}, method: PUT}], `+login+`, `+web+`}, `+
+		`{matches: [{path: {value: /sticky}}], sessionPersistence: {}, `+login+`, `+web+`}]}`, newPods("web", startEcho(t, echoRequest))...)
+	m.startPeer(t, "n1")
+	at := m.findPort(t, "ns/gw-skein", "tcp-80")
+	for request, want := range map[string]string{"GET /staff": "500", "GET /staff;x": "500", "GET /sticky": "500", "PUT /PUT": "500", "GET /put": "200 /put", "GET /a;x": "200 /a;x"} {
+		if got := sendRaw(dial(t, at), "a.example", request); got != want {
+			t.Errorf("%s: got %q, want %q", request, got, want)
+		}
+	}
+}
+
 func TestStreamsAndDatagramsReachAPod(t *testing.T) {
 	t.Parallel()
 	stream, err := net.Listen("tcp", "127.0.0.1:0")

@@ -3,6 +3,8 @@ package dataplane
 import (
 	"net/http"
 	"time"
+
+	"skein.dev/skein/ingress/route"
 )
 
 // admitRequest reports whether a request passes all guards of its rule; then leave must be called at its end. If
@@ -10,7 +12,11 @@ import (
 func (h *handler) admitRequest(w http.ResponseWriter, r *http.Request, c *call) (leave func(), ok bool) {
 	a := &c.Options.Access
 	if a.Closed != "" {
-		refuseRequest(w, r, "the Ingress lets nobody in: "+a.Closed, http.StatusServiceUnavailable)
+		status := http.StatusServiceUnavailable
+		if c.Owner.Kind != route.KindIngress {
+			status = http.StatusInternalServerError // as the Gateway API has it
+		}
+		refuseRequest(w, r, "the "+c.Owner.Kind+" lets nobody in: "+a.Closed, status)
 		return nil, false
 	}
 	refused, needsLogin := a.JudgeAddress(c.visit.Client)

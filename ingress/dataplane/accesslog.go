@@ -55,7 +55,7 @@ func (h *handler) logRequest(w *recorder, r *http.Request, c *call, began time.T
 		attrs = append(attrs, slog.String("kind", c.Owner.Kind), slog.String("name", c.Owner.String()))
 	}
 	if id := c.visit.RequestID; id != "" {
-		attrs = append(attrs, slog.String("requestID", clipText(id)))
+		attrs = append(attrs, slog.String("requestId", clipText(id)))
 	}
 	if c.pod != "" {
 		attrs = append(attrs, slog.String("service", c.backend.Service.String()), slog.String("pod", c.pod))

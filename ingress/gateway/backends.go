@@ -95,6 +95,10 @@ func (b *ruleBuilder) checkService(from referrer, to reference, number int32) (s
 	return "", newFault(gatewayv1.RouteReasonBackendNotFound, "Service %s has no port %d/%s", to.NamespacedName, number, protocol)
 }
 
+func isUnknownFilter(f gatewayv1.HTTPRouteFilter) bool {
+	return f.RequestHeaderModifier == nil && f.ResponseHeaderModifier == nil && f.URLRewrite == nil && f.RequestRedirect == nil && f.RequestMirror == nil && f.CORS == nil
+}
+
 // addFilter reports false for a filter that is not known.
 func (b *ruleBuilder) addFilter(to *route.Filters, f gatewayv1.HTTPRouteFilter) bool {
 	switch {

@@ -42,13 +42,17 @@ func (b *ruleBuilder) buildRules() (out []*route.Rule) {
 }
 
 func (b *ruleBuilder) buildRule(spec gatewayv1.HTTPRouteRule) (out []*route.Rule, err error) {
-	if spec.Retry != nil || spec.SessionPersistence != nil {
+	closed := slices.ContainsFunc(spec.Filters, isUnknownFilter) // it may be what keeps strangers out: no other rule gets its requests
+	if !closed && (spec.Retry != nil || spec.SessionPersistence != nil) {
 		return nil, errors.New("retry and sessionPersistence, of the experimental channel, are not carried out")
 	}
 	obj := b.route.obj
 	rule := route.Rule{
 		Owner:    route.Owner{Kind: b.route.kind, NamespacedName: types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}, UID: obj.GetUID()},
 		Backends: b.buildBackends(spec),
+	}
+	if closed {
+		rule.Options.Access.Closed = "it has a filter that is not carried out here"
 	}
 	if b.route.kind == kindGRPCRoute {
 		rule.Options.Protocol = "GRPC"

@@ -74,7 +74,7 @@ func (c *canary) chooseBackend(r *http.Request) (int, bool) {
 // addCanary has the rules with the hosts and paths of i share their requests with its backends.
 // They must be of its namespace, and keep their own options: a canary opens no door.
 func (t *Table) addCanary(i *networkingv1.Ingress, c *canary) {
-	alone := &Table{byHost: map[string][]*Rule{}, clientChecks: map[string]*hostChecks{}}
+	alone := &Table{byHost: map[string][]*Rule{}, clientChecks: map[string]*hostChecks{}, guarded: map[site]bool{}}
 	alone.addRules(i, nil)
 	for host, rules := range alone.byHost {
 		for _, own := range rules {

@@ -25,7 +25,11 @@ type Field struct {
 
 // matches reports whether a request, whose path is given without repeated slashes, meets m.
 func (m *Match) matches(r *http.Request, path string) bool {
-	if !m.Path.matches(path) || m.Method != "" && m.Method != r.Method {
+	return m.Path.matches(path) && m.matchesBesidesPath(r)
+}
+
+func (m *Match) matchesBesidesPath(r *http.Request) bool {
+	if m.Method != "" && m.Method != r.Method {
 		return false
 	}
 	for _, f := range m.Headers {

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"net/http"
 	"net/url"
 	"reflect"
 	"slices"
@@ -11,7 +12,7 @@ import (
 // guardReadings returns the rule for a request that found matches. Pods read paths more freely than rules do, so
 // one that only seems to miss a guard of the same namespace has to pass it all the same. nil: there are several
 // different guards to pass.
-func (t *Table) guardReadings(found *Rule, host string, u *url.URL) *Rule {
+func (t *Table) guardReadings(found *Rule, host string, r *http.Request) *Rule {
 	guarded := false
 	for name := range t.listNames(host) {
 		guarded = guarded || t.guarded[site{name, found.Owner.Namespace}]
@@ -20,14 +21,14 @@ func (t *Table) guardReadings(found *Rule, host string, u *url.URL) *Rule {
 		return found
 	}
 	out := found
-	for _, path := range listReadings(u) {
+	for _, path := range listReadings(r.URL) {
 		folded := strings.ToLower(strings.ToUpper(path)) // as Java and .NET compare: "ſ" is "s"
 		for rule := range t.listRules(host) {
 			if rule == found && rule.Match.Path.matches(path) {
 				break
 			}
 			switch {
-			case rule == found, rule.Owner.Namespace != found.Owner.Namespace, rule.Options.Access.isOpen():
+			case rule == found, rule.Owner.Namespace != found.Owner.Namespace, rule.Options.Access.isOpen(), !rule.Match.matchesBesidesPath(r):
 			case !rule.Match.Path.resembles(folded) && (rule.reserved == nil || !rule.reserved.resembles(folded)):
 			case out.Options.Access.isOpen():
 				out = found.withGuardsOf(rule)

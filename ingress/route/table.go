@@ -16,8 +16,9 @@ import (
 
 // Table leads requests by host, path and headers. Once it is in use it is never changed.
 type Table struct {
-	byHost map[string][]*Rule // may have a wildcard; "" for all hosts
-	deep   bool               // a wildcard stands for any number of labels, not for one
+	byHost  map[string][]*Rule // may have a wildcard; "" for all hosts
+	deep    bool               // a wildcard stands for any number of labels, not for one
+	guarded map[site]bool      // those that have a rule with a guard
 
 	// The rest is of Ingresses alone.
 	certificates map[string]types.NamespacedName   // by host, which may have a wildcard: the Secret listed for it
@@ -26,14 +27,20 @@ type Table struct {
 	clientChecks map[string]*hostChecks            // by host
 	loneCanaries map[types.NamespacedName][]string // by Ingress: the paths that no other one has
 	shadowed     map[types.NamespacedName][]string // by Ingress: its guarded paths that an older one has
-	guarded      map[site]bool                     // those that have a rule with a guard
 }
 
 // NewListenerTable returns an empty table for a listener of a Gateway.
-func NewListenerTable() *Table { return &Table{byHost: map[string][]*Rule{}, deep: true} }
+func NewListenerTable() *Table {
+	return &Table{byHost: map[string][]*Rule{}, deep: true, guarded: map[site]bool{}}
+}
 
 // Add adds a rule for a host name, after those that it has.
-func (t *Table) Add(hostname string, r *Rule) { t.byHost[hostname] = append(t.byHost[hostname], r) }
+func (t *Table) Add(hostname string, r *Rule) {
+	t.byHost[hostname] = append(t.byHost[hostname], r)
+	if !r.Options.Access.isOpen() {
+		t.guarded[site{hostname, r.Owner.Namespace}] = true
+	}
+}
 
 // Sort orders the rules of each host; equal ones stay as they were added.
 func (t *Table) Sort(compare func(a, b *Rule) int) {
@@ -55,7 +62,7 @@ func (t *Table) Find(host string, r *http.Request) *Rule {
 	path := mergeSlashes(r.URL.Path)
 	for rule := range t.listRules(host) {
 		if rule.Match.matches(r, path) {
-			return t.guardReadings(rule, host, r.URL)
+			return t.guardReadings(rule, host, r)
 		}
 		if rule.reserved != nil && rule.reserved.matches(path) {
 			break
