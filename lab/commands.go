@@ -35,12 +35,16 @@ var _ Commands = Skein{}
 
 // writeConfig writes the peer's configuration file, whose keys are the flags of `skein up`.
 func writeConfig(p Peer) error {
+	disk, err := chooseDiskThreshold(p)
+	if err != nil {
+		return err
+	}
 	flags := map[string]any{
 		// It finds its address itself, as a machine does whose lease may change.
 		"name": p.Name, "data-dir": p.Dir, "state-dir": p.StateDir(),
 		"kubeconfig-out": p.Kubeconfig(), "cgroup-parent": p.Cgroup, "manifests-dir": filepath.Join(p.Dir, "manifests"),
-		// The disk is the whole machine's: how full it is is not the lab's concern.
-		"eviction-hard": []string{"memory.available<100Mi"}, "image-gc-high-threshold": 100,
+		// The disk is the whole machine's: to remove the lab's few images would not help it.
+		"eviction-hard": []string{"memory.available<100Mi", disk}, "image-gc-high-threshold": 100,
 	}
 	if p.IPFamily != "" || p.Number != 0 {
 		flags["cluster-cidr"], flags["service-cidr"] = p.podRanges(), p.IPFamily.serviceRanges()
