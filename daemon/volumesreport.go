@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -20,12 +21,13 @@ import (
 // orphansPeriod is the time between two looks for volumes that no object names.
 const orphansPeriod = 30 * time.Second
 
-// orphansPart keeps the condition of the Node up to date that names such volumes.
+// orphansPart keeps the conditions of the Node up to date that name such volumes, and that warn
+// of a disk that thin volumes fill.
 func orphansPart(n *node) Part {
 	return Part{Name: "orphans", Run: func(ctx context.Context) error {
 		for wait := time.Second; sleep.For(ctx, wait) == nil; wait = min(2*wait, orphansPeriod) {
-			if err := writeOrphans(ctx, n); err != nil {
-				n.log.DebugContext(ctx, "cannot tell of orphaned volumes yet", "err", err)
+			if err := errors.Join(writeOrphans(ctx, n), writeThinSpace(ctx, n)); err != nil {
+				n.log.DebugContext(ctx, "cannot tell of the volumes yet", "err", err)
 			}
 		}
 		return nil
@@ -38,6 +40,32 @@ func writeOrphans(ctx context.Context, n *node) error {
 		return err
 	}
 	return writeOwnCondition(ctx, n, describeOrphans(ids, n.volumesPath(), time.Now()))
+}
+
+func writeThinSpace(ctx context.Context, n *node) error {
+	space, err := n.volumes.MeasureThinSpace()
+	if err != nil {
+		return err
+	}
+	return writeOwnCondition(ctx, n, describeThinSpace(space, n.volumesPath(), time.Now()))
+}
+
+// describeThinSpace returns the condition of a Node whose thin volumes in dir have this room. Its figure
+// is rough, because every new message is a write to the whole cluster.
+func describeThinSpace(s localdisk.ThinSpace, dir string, now time.Time) corev1.NodeCondition {
+	c := corev1.NodeCondition{
+		Type: status.VolumeSpaceLow, Status: corev1.ConditionTrue, LastHeartbeatTime: metav1.NewTime(now), LastTransitionTime: metav1.NewTime(now),
+	}
+	switch {
+	case s.Room >= min(s.Wanted, s.Capacity/10):
+		c.Status, c.Reason, c.Message = corev1.ConditionFalse, "VolumesHaveRoom", "the disk has room for its thin volumes"
+	case s.Room < min(s.Capacity/100, 256<<20):
+		c.Reason, c.Message = status.VolumesFull, fmt.Sprintf("the disk of %s has no room left for thin volumes: their pods cannot write more", dir)
+	default:
+		c.Reason = "VolumesNearlyFull"
+		c.Message = fmt.Sprintf("the disk of %s has less than %d GiB left for thin volumes: make room before their pods' writes fail (docs/storage.md)", dir, s.Room>>30+1)
+	}
+	return c
 }
 
 // writeOwnCondition has the peer's Node show a condition. One that is False is not added.

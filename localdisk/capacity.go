@@ -1,6 +1,7 @@
 package localdisk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,7 +66,16 @@ func (p *Provisioner) writeCapacities(ctx context.Context) error {
 		if c.Provisioner != DriverName {
 			continue
 		}
-		if err := p.writeCapacity(ctx, c.Name, free); err != nil {
+		room, largest := free, free
+		if p.driver.makesThin(parametersOf(c), cmp.Or(c.Parameters[parameterFSType], "ext4")) {
+			disk, err := p.driver.measureDisk()
+			if err != nil {
+				return err
+			}
+			room = max(free-disk.margin, 0) / sizeUnit * sizeUnit
+			largest = computeLargestThin(room)
+		}
+		if err := p.writeCapacity(ctx, c.Name, room, largest); err != nil {
 			return err
 		}
 	}
@@ -74,11 +84,13 @@ func (p *Provisioner) writeCapacities(ctx context.Context) error {
 
 // isWorthReporting reports whether the free space has changed by a tenth: smaller changes
 // are not worth a write to the whole cluster.
-func isWorthReporting(told, now int64) bool { return now < told-told/10 || now > told+told/10 }
+func isWorthReporting(told *resource.Quantity, now int64) bool {
+	return told == nil || now < told.Value()-told.Value()/10 || now > told.Value()+told.Value()/10
+}
 
 // writeCapacity brings the object up to date. It is looked at each time, in the local
 // replica: when the Node was made anew, the object has gone with the old one.
-func (p *Provisioner) writeCapacity(ctx context.Context, class string, free int64) error {
+func (p *Provisioner) writeCapacity(ctx context.Context, class string, free, largest int64) error {
 	client := p.kit.Client.StorageV1().CSIStorageCapacities(metav1.NamespaceSystem)
 	node, err := p.nodes.Get(p.node)
 	if err != nil {
@@ -90,13 +102,13 @@ func (p *Provisioner) writeCapacity(ctx context.Context, class string, free int6
 			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}},
 		},
 		StorageClassName: class, NodeTopology: &metav1.LabelSelector{MatchLabels: map[string]string{TopologyKey: p.node}},
-		Capacity: resource.NewQuantity(free, resource.BinarySI), MaximumVolumeSize: resource.NewQuantity(free, resource.BinarySI),
+		Capacity: resource.NewQuantity(free, resource.BinarySI), MaximumVolumeSize: resource.NewQuantity(largest, resource.BinarySI),
 	}
 	have, err := client.Get(ctx, want.Name, metav1.GetOptions{ResourceVersion: "0"})
 	switch {
 	case apierrors.IsNotFound(err):
 		_, err = client.Create(ctx, want, metav1.CreateOptions{})
-	case err == nil && (have.Capacity == nil || isWorthReporting(have.Capacity.Value(), free)):
+	case err == nil && (isWorthReporting(have.Capacity, free) || isWorthReporting(have.MaximumVolumeSize, largest)):
 		want.ResourceVersion = have.ResourceVersion
 		_, err = client.Update(ctx, want, metav1.UpdateOptions{})
 	}

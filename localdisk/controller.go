@@ -45,26 +45,14 @@ func checkCapabilities(all []*csi.VolumeCapability) error {
 		case csi.VolumeCapability_AccessMode_SINGLE_NODE_WRITER, csi.VolumeCapability_AccessMode_SINGLE_NODE_READER_ONLY,
 			csi.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER, csi.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER:
 		default:
-			return status.Errorf(codes.InvalidArgument, "access mode %s: a local volume is on one node; use ReadWriteOnce", c.GetAccessMode().GetMode())
+			return status.Error(codes.InvalidArgument,
+				"a local volume is on one node, so it cannot be ReadWriteMany or ReadOnlyMany: use ReadWriteOnce, which the pods of that node can share")
 		}
 		if m := c.GetMount(); m != nil && m.FsType != "" && fileSystems()[m.FsType] == 0 {
 			return status.Errorf(codes.InvalidArgument, "file system %q is not supported; use ext4 or xfs", m.FsType)
 		}
 		if c.GetMount() == nil && c.GetBlock() == nil {
 			return status.Error(codes.InvalidArgument, "a capability is for a mount or a block device")
-		}
-	}
-	return nil
-}
-
-// checkParameters says what is wrong with the parameters of a storage class.
-func checkParameters(all map[string]string) error {
-	for name, value := range all {
-		if name != parameterGrace {
-			return status.Errorf(codes.InvalidArgument, "parameter %q is not known", name)
-		}
-		if _, err := parseGrace(value); err != nil {
-			return status.Error(codes.InvalidArgument, err.Error())
 		}
 	}
 	return nil
@@ -79,7 +67,7 @@ func (d *Driver) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequest)
 		return nil, err
 	}
 	for _, c := range req.VolumeCapabilities {
-		if _, had := dropDiscard(c.GetMount().GetMountFlags()); had {
+		if _, had := dropDiscard(c.GetMount().GetMountFlags()); had && req.Parameters[parameterProvisioning] != provisionThin {
 			return nil, status.Error(codes.InvalidArgument, "mount option discard would give the volume's reserved space back to the disk: take it out of the StorageClass")
 		}
 	}
@@ -122,6 +110,7 @@ func (d *Driver) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequest)
 	}
 	return &csi.CreateVolumeResponse{Volume: &csi.Volume{
 		VolumeId: id, CapacityBytes: size, AccessibleTopology: d.describeTopology(), ContentSource: req.VolumeContentSource,
+		VolumeContext: attributesOf(req.Parameters),
 	}}, nil
 }
 
@@ -140,11 +129,13 @@ func (d *Driver) isOnThisNode(t *csi.Topology) bool {
 func (d *Driver) createVolume(ctx context.Context, id string, size int64, req *csi.CreateVolumeRequest) (int64, error) {
 	fill := func(string, *os.File) error { return nil }
 	run := func(f func() error) error { return f() }
+	var from imageRef
 	if source := req.VolumeContentSource; source != nil {
 		dir, of, err := d.findSource(source)
 		if err != nil {
 			return 0, err
 		}
+		from = imageRef{dir, of}
 		if err := d.checkCopying(dir.pathOf(of)); err != nil {
 			return 0, err
 		}
@@ -166,8 +157,13 @@ func (d *Driver) createVolume(ctx context.Context, id string, size int64, req *c
 			run = func(f func() error) error { return d.copyFrozen(ctx, of, f) }
 		}
 	}
-	raw := fileSystemOf(req.VolumeCapabilities) == ""
-	create := func(path string) (*os.File, error) { return d.createBacking(path, id, size, raw) }
+	create := func(path string) (*os.File, error) {
+		fs := fileSystemOf(req.VolumeCapabilities)
+		if d.makesThin(req.Parameters, fs) {
+			return d.createSparse(path, size, from)
+		}
+		return d.createBacking(path, id, size, fs == "")
+	}
 	err := run(func() error { return d.volumes.createImage(id, create, fill) })
 	if err != nil {
 		return 0, err
@@ -325,7 +321,11 @@ func (d *Driver) ControllerExpandVolume(_ context.Context, req *csi.ControllerEx
 	}
 	if size > have {
 		grow := func() error { return d.volumes.growImage(req.VolumeId, size) }
-		err = d.takeSpace(size-have, groupOf(d.volumes.pathOf(req.VolumeId)), grow)
+		if d.volumes.isThin(req.VolumeId) {
+			err = d.takeThinSpace(estimateOverhead(size)-estimateOverhead(have), grow)
+		} else {
+			err = d.takeSpace(size-have, groupOf(d.volumes.pathOf(req.VolumeId)), grow)
+		}
 		if err == nil {
 			have, _, err = d.volumes.statImage(req.VolumeId)
 		}

@@ -201,7 +201,11 @@ func (d imageDir) growImage(id string, size int64) error {
 	if err != nil {
 		return fmt.Errorf("grow volume: %w", err)
 	}
-	if err := errors.Join(reserveSpace(f, size), f.Sync(), f.Close()); err != nil {
+	grow := reserveSpace
+	if d.isThin(id) {
+		grow = (*os.File).Truncate
+	}
+	if err := errors.Join(grow(f, size), f.Sync(), f.Close()); err != nil {
 		return fmt.Errorf("grow volume: %w", err)
 	}
 	return nil

@@ -2,9 +2,9 @@
 // driver whose volumes are files with a file system of their own, each on a
 // loop device.
 //
-// Its invariant: a volume holds what was asked for, no more and no less. It
-// cannot grow past its size, and a new one is refused when the disk could not
-// hold all that has been promised.
+// Its invariant: the disk can hold all that volumes may write. No volume grows past
+// its size. A reserved one has all of that from the start, and a thin one accepts
+// no more than its allowance of what the disk has left.
 package localdisk
 
 import (
@@ -68,12 +68,15 @@ type Driver struct {
 	cfg                Config
 	mounter            *mount.SafeFormatAndMount
 	volumes, snapshots imageDir
+	thin               thinMounts
 	// tidy puts in order what an earlier process has left, once.
 	tidy func()
 
 	space      sync.Mutex // held while free space is looked at and taken; guards the fields below
 	groupFree  int64      // of the volume group
 	groupAsked time.Time  // when LVM said so; zero: not since volumes have changed
+	kept       int64      // bytes of the disk that thin volumes leave free
+	keptAsked  time.Time  // when that was computed
 
 	mu   sync.Mutex // guards the fields below
 	busy map[string]bool
@@ -90,9 +93,10 @@ func New(cfg Config) (*Driver, error) {
 	d := &Driver{
 		cfg: cfg, volumes: imageDir(cfg.Dir), snapshots: imageDir(filepath.Join(cfg.Dir, snapshotsDir)), busy: map[string]bool{},
 		mounter: &mount.SafeFormatAndMount{Interface: mount.NewWithoutSystemd(""), Exec: exec.New()},
+		thin:    thinMounts{added: make(chan struct{}, 1), byID: map[string]*thinMount{}},
 	}
 	d.tidy = sync.OnceFunc(func() {
-		if err := errors.Join(ThawAll(cfg.Dir), d.volumes.sweepUnfinished(), d.snapshots.sweepUnfinished()); err != nil {
+		if err := errors.Join(ThawAll(cfg.Dir), d.volumes.sweepUnfinished(), d.snapshots.sweepUnfinished(), d.thin.adoptMounts(d.volumes)); err != nil {
 			cfg.Log.Warn("what an earlier process left of volumes is not all in order", "err", err)
 		}
 	})
@@ -125,6 +129,12 @@ func (d *Driver) Run(ctx context.Context) error {
 	if err := d.prepareDir(); err != nil {
 		d.cfg.Log.WarnContext(ctx, "there are no volumes for now", "err", err)
 	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() { d.keepAllowances(ctx) })
+	wg.Go(func() { d.keepTrimmed(ctx) })
 	driver, registrar := grpc.NewServer(grpc.UnaryInterceptor(d.logFailures)), grpc.NewServer()
 	csi.RegisterIdentityServer(driver, d)
 	csi.RegisterControllerServer(driver, d)

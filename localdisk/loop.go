@@ -37,8 +37,9 @@ func attachLoop(image string, autoclear bool) (blockDevice, error) {
 		return blockDevice{}, err
 	}
 	defer func() { _ = control.Close() }() // only asked
+	thin := isThinImage(image)
 	for range attachTries {
-		n, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
+		n, err := findFreeLoop(control, thin)
 		if err != nil {
 			return blockDevice{}, fmt.Errorf("find a free loop device: %w", err)
 		}
@@ -48,7 +49,9 @@ func attachLoop(image string, autoclear bool) (blockDevice, error) {
 		}
 		err = configureLoop(dev, f, autoclear)
 		if err == nil {
-			refuseDiscards(dev)
+			if !thin {
+				refuseDiscards(dev)
+			}
 			return dev, nil
 		}
 		if err := errors.Join(err, dev.Close()); !errors.Is(err, unix.EBUSY) {
@@ -56,6 +59,22 @@ func attachLoop(image string, autoclear bool) (blockDevice, error) {
 		}
 	}
 	return blockDevice{}, errors.New("attach volume: every free loop device was taken by another program")
+}
+
+// findFreeLoop returns the number of a loop device that shows no file. If it must pass discards on, those
+// that no longer do are passed over, and a new one is added if need be.
+func findFreeLoop(control *os.File, discards bool) (int, error) {
+	n, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
+	if err != nil || !discards {
+		return n, err //nolint:wrapcheck // the caller says what it was for
+	}
+	for refusesDiscards(n) || readSetting(fmt.Sprintf("/sys/block/loop%d/loop/backing_file", n)) != "" {
+		n++
+	}
+	if err := unix.IoctlSetInt(int(control.Fd()), unix.LOOP_CTL_ADD, n); err != nil && !errors.Is(err, unix.EEXIST) {
+		return 0, err //nolint:wrapcheck // as above
+	}
+	return n, nil
 }
 
 // openLoopControl opens the device that hands out loop devices, and has the

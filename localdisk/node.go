@@ -15,6 +15,7 @@ import (
 	"k8s.io/mount-utils"
 	"k8s.io/utils/exec"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/internal/host/blkid"
 )
 
@@ -58,8 +59,15 @@ func (d *Driver) NodeStageVolume(ctx context.Context, req *csi.NodeStageVolumeRe
 	if err := d.checkVolume(req.VolumeId); err != nil {
 		return nil, err
 	}
-	if m := req.VolumeCapability.GetMount(); m != nil {
-		return &csi.NodeStageVolumeResponse{}, internalError(d.mountImage(ctx, req.VolumeId, req.StagingTargetPath, m))
+	thin := d.volumes.isThin(req.VolumeId)
+	if req.VolumeCapability.GetMount() != nil {
+		if err = d.mountImage(ctx, req); err == nil && thin {
+			err = d.limitVolume(ctx, req.VolumeId)
+		}
+		return &csi.NodeStageVolumeResponse{}, internalError(err)
+	}
+	if thin {
+		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is thin, and as a raw device could fill the disk: use volumeMode Filesystem", req.VolumeId)
 	}
 	dev, err := attachDevice(d.volumes.pathOf(req.VolumeId), false)
 	if err != nil {
@@ -69,12 +77,16 @@ func (d *Driver) NodeStageVolume(ctx context.Context, req *csi.NodeStageVolumeRe
 	return &csi.NodeStageVolumeResponse{}, internalError(errors.Join(growDevice(d.volumes.pathOf(req.VolumeId), dev), dev.Close()))
 }
 
-// mountImage mounts the file system of the volume at dir.
-func (d *Driver) mountImage(ctx context.Context, id, dir string, m *csi.VolumeCapability_MountVolume) error {
+// mountImage mounts the file system of the volume at its staging path.
+func (d *Driver) mountImage(ctx context.Context, req *csi.NodeStageVolumeRequest) error {
+	id, dir, m := req.VolumeId, req.StagingTargetPath, req.VolumeCapability.GetMount()
 	if mounted, err := d.isMounted(dir); err != nil || mounted {
 		return err
 	}
 	if err := blkid.Check(ctx); err != nil {
+		return err
+	}
+	if err := d.checkRoomToMount(id); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(dir, 0o750); err != nil {
@@ -87,7 +99,9 @@ func (d *Driver) mountImage(ctx context.Context, id, dir string, m *csi.VolumeCa
 	defer func() { _ = dev.Close() }() // the mount holds the device
 	kind := m.FsType
 	options, discards := dropDiscard(m.MountFlags)
-	if discards {
+	if d.volumes.isThin(id) { // should its disk fail a write after all, it stops before it is damaged
+		options = append(options, "discard", "errors=remount-ro")
+	} else if discards {
 		d.cfg.Log.WarnContext(ctx, "volume is mounted without the option discard, which would give its reserved space away", "volume", id)
 	}
 	if kind == "" {
@@ -96,7 +110,7 @@ func (d *Driver) mountImage(ctx context.Context, id, dir string, m *csi.VolumeCa
 	if kind == "xfs" {
 		options = append(options, "nouuid") // a copy of a volume has its id, too
 	}
-	if err := d.formatAndMount(id, dev, dir, kind, options); err != nil {
+	if err := d.formatAndMount(req, dev, kind, options); err != nil {
 		return fmt.Errorf("mount volume %s: %w", id, err)
 	}
 	if err := d.reserveAgain(id); err != nil { // mkfs punches holes where it writes zeros
@@ -136,7 +150,8 @@ func dropDiscard(flags []string) (rest []string, had bool) {
 
 // formatAndMount mounts the device's file system, and makes it when the volume is
 // new.
-func (d *Driver) formatAndMount(id string, dev blockDevice, dir, kind string, options []string) error {
+func (d *Driver) formatAndMount(req *csi.NodeStageVolumeRequest, dev blockDevice, kind string, options []string) error {
+	id, dir := req.VolumeId, req.StagingTargetPath
 	fresh := !d.volumes.hasMark(id, formattedFile)
 	if !fresh {
 		// An unreadable disk and an empty one look the same to the tools.
@@ -155,13 +170,33 @@ func (d *Driver) formatAndMount(id string, dev blockDevice, dir, kind string, op
 	if !fresh {
 		return nil
 	}
-	err := writeMark(filepath.Join(d.cfg.Dir, id), formattedFile, "")
+	err := setRootMode(dir, req.VolumeContext[parameterRootMode])
+	if err == nil {
+		err = writeMark(filepath.Join(d.cfg.Dir, id), formattedFile, "")
+	}
 	if err != nil {
 		// A pod that wrote to it now could lose that: without the mark an unreadable file system
 		// is made anew.
 		return errors.Join(err, d.mounter.Unmount(dir))
 	}
 	return nil
+}
+
+// setRootMode gives the root of a new file system its permissions; "" leaves those of mkfs.
+func setRootMode(dir, text string) error {
+	if text == "" {
+		return nil
+	}
+	mode, err := parseRootMode(text)
+	if err != nil {
+		return err
+	}
+	if err := os.Chmod(dir, mode); errors.Is(err, unix.EROFS) {
+		return nil // it is mounted with the option ro
+	} else if err != nil {
+		return fmt.Errorf("set the mode of its root: %w", err)
+	}
+	return atomicfile.SyncDir(dir)
 }
 
 // growUnmounted grows an ext4 file system that the kernel does not let us grow
@@ -204,6 +239,7 @@ func (d *Driver) NodeUnstageVolume(_ context.Context, req *csi.NodeUnstageVolume
 		return nil, err
 	}
 	defer unlock()
+	d.thin.removeMount(req.VolumeId)
 	if err := d.unmountIfMounted(req.StagingTargetPath); err != nil {
 		return nil, internalError(err)
 	}
@@ -367,6 +403,7 @@ func (d *Driver) NodeExpandVolume(_ context.Context, req *csi.NodeExpandVolumeRe
 			}
 		}
 	}
+	_, _ = d.renewAllowances() // the new blocks are not withheld yet; keepAllowances tells of failures
 	return &csi.NodeExpandVolumeResponse{CapacityBytes: size}, nil
 }
 

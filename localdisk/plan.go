@@ -91,7 +91,7 @@ func volumeRequest(c *corev1.PersistentVolumeClaim, class *storagev1.StorageClas
 	}
 	size := c.Spec.Resources.Requests[corev1.ResourceStorage]
 	return &csi.CreateVolumeRequest{
-		Name: volumeNameOf(c), VolumeCapabilities: []*csi.VolumeCapability{capability}, Parameters: withoutReserved(class.Parameters),
+		Name: volumeNameOf(c), VolumeCapabilities: []*csi.VolumeCapability{capability}, Parameters: parametersOf(class),
 		CapacityRange:             &csi.CapacityRange{RequiredBytes: size.Value()},
 		AccessibilityRequirements: &csi.TopologyRequirement{Requisite: []*csi.Topology{{Segments: map[string]string{TopologyKey: node}}}},
 	}
@@ -165,24 +165,4 @@ func chooseNodeByHash(key string, nodes []*corev1.Node) (best string) {
 		}
 	}
 	return best
-}
-
-// newDefaultObjects returns the driver's own object and a storage class for it,
-// which is the default one if the cluster has none.
-func newDefaultObjects(classes []*storagev1.StorageClass) (*storagev1.CSIDriver, *storagev1.StorageClass) {
-	const isDefault = "storageclass.kubernetes.io/is-default-class"
-	no, yes, policy := false, true, storagev1.FileFSGroupPolicy
-	driver := &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: DriverName}, Spec: storagev1.CSIDriverSpec{
-		AttachRequired: &no, PodInfoOnMount: &no, StorageCapacity: &yes, FSGroupPolicy: &policy,
-		VolumeLifecycleModes: []storagev1.VolumeLifecycleMode{storagev1.VolumeLifecyclePersistent},
-	}}
-	wait, reclaim := storagev1.VolumeBindingWaitForFirstConsumer, corev1.PersistentVolumeReclaimDelete
-	class := &storagev1.StorageClass{
-		ObjectMeta:  metav1.ObjectMeta{Name: ClassName, Annotations: map[string]string{}},
-		Provisioner: DriverName, VolumeBindingMode: &wait, ReclaimPolicy: &reclaim, AllowVolumeExpansion: &yes,
-	}
-	if !slices.ContainsFunc(classes, func(c *storagev1.StorageClass) bool { return c.Annotations[isDefault] == "true" }) {
-		class.Annotations[isDefault] = "true"
-	}
-	return driver, class
 }

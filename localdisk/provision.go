@@ -123,29 +123,3 @@ func (p *Provisioner) announceGrowth(ctx context.Context, claim *corev1.Persiste
 		"status":   map[string]any{"conditions": conditions},
 	})
 }
-
-// EnsureClass creates the driver's object and the storage class skein-local in
-// a cluster that has neither. A class that somebody deleted later stays away.
-func (p *Provisioner) EnsureClass(ctx context.Context) error {
-	client := p.kit.Client.StorageV1()
-	if _, err := client.CSIDrivers().Get(ctx, DriverName, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
-		return err //nolint:wrapcheck // the caller says what it was for
-	}
-	classes, err := client.StorageClasses().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return fmt.Errorf("list storage classes: %w", err)
-	}
-	all := make([]*storagev1.StorageClass, len(classes.Items))
-	for i := range classes.Items {
-		all[i] = &classes.Items[i]
-	}
-	driver, class := newDefaultObjects(all)
-	if _, err := client.StorageClasses().Create(ctx, class, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
-		return fmt.Errorf("create storage class: %w", err)
-	}
-	// Last: it says that the class has been made.
-	if _, err := client.CSIDrivers().Create(ctx, driver, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
-		return fmt.Errorf("create CSIDriver: %w", err)
-	}
-	return nil
-}

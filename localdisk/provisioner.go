@@ -152,7 +152,7 @@ func (p *Provisioner) enqueueObject(obj any) {
 		default:
 		}
 	case *corev1.PersistentVolumeClaim:
-		if provisionerOf(o) == DriverName {
+		if provisionerOf(o) == DriverName || waitsForLocalPath(o) {
 			p.queue.Add(objectKey{o.Namespace, o.Name})
 		}
 	case *corev1.PersistentVolume:
@@ -193,6 +193,9 @@ func (p *Provisioner) syncClaim(ctx context.Context, key objectKey) error {
 	}
 	if claim.DeletionTimestamp != nil {
 		return nil
+	}
+	if waitsForLocalPath(claim) {
+		return p.ensureLocalPath(ctx)
 	}
 	if claim.Spec.VolumeName != "" {
 		pv, err := p.volumes.Get(claim.Spec.VolumeName)

@@ -20,6 +20,12 @@ func refuseDiscards(dev blockDevice) {
 	}
 }
 
+// refusesDiscards reports whether a loop device is left from a volume that refused discards.
+func refusesDiscards(n int) bool {
+	queue := fmt.Sprintf("/sys/block/loop%d/queue/", n)
+	return readSetting(queue+"discard_max_bytes") == "0" && readSetting(queue+"discard_max_hw_bytes") != "0"
+}
+
 // reserveAll calls reserveAgain for all volumes. A loop device punches a hole also for a request
 // to write zeros, and ext4 makes such requests for hours after it was made or has grown.
 func (d *Driver) reserveAll() error {
@@ -34,7 +40,7 @@ func (d *Driver) reserveAll() error {
 // has been taken by others. The volume may be in use: no byte of it changes.
 func (d *Driver) reserveAgain(id string) error {
 	path := d.volumes.pathOf(id)
-	if isLogical(path) || d.volumes.hasMark(id, sharedFile) {
+	if isLogical(path) || d.volumes.isThin(id) || d.volumes.hasMark(id, sharedFile) {
 		return nil
 	}
 	size, placed, err := d.volumes.statImage(id)

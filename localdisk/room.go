@@ -22,7 +22,7 @@ const (
 // spareVolume is a volume in its grace period: its room is given to whatever needs it.
 type spareVolume struct {
 	pv   *corev1.PersistentVolume
-	size int64
+	size int64 // the room that it has, or was promised
 }
 
 // listSpare returns this node's volumes in their grace period that are in the group, or files if
@@ -37,9 +37,15 @@ func (p *Provisioner) listSpare(group volumeGroup) ([]spareVolume, error) {
 		if nodeOf(pv) != p.node || !isDisposable(pv) || groupOf(p.driver.volumes.pathOf(handleOf(pv))) != group {
 			continue
 		}
-		if size, _, err := p.driver.volumes.statImage(handleOf(pv)); err == nil { // else it is gone already
-			out = append(out, spareVolume{pv, size})
+		size, _, err := p.driver.volumes.statImage(handleOf(pv))
+		if err != nil {
+			continue // it is gone already
 		}
+		if p.driver.volumes.isThin(handleOf(pv)) {
+			placed, _ := p.driver.volumes.measureThinImage(handleOf(pv), nil)
+			size = max(placed, estimateOverhead(size))
+		}
+		out = append(out, spareVolume{pv, size})
 	}
 	now := time.Now()
 	slices.SortFunc(out, func(a, b spareVolume) int { return releasedAt(a.pv, now).Compare(releasedAt(b.pv, now)) })
@@ -61,20 +67,24 @@ func (p *Provisioner) retryWithRoom(ctx context.Context, take func() error) erro
 	if !ok {
 		return err
 	}
-	if err := p.makeRoom(ctx, full.group, full.wanted, false); err != nil {
+	if err := p.makeRoom(ctx, full.group, full.wanted+full.margin, false); err != nil {
 		return fmt.Errorf("make room: %w", err)
 	}
 	return take()
 }
 
 // RelieveDisk deletes volumes in their grace period, oldest first, while their disk runs low: a
-// third before the reserve is reached at which the node evicts pods.
+// third before the reserve is reached at which the node evicts pods, and before thin volumes run out.
 func (p *Provisioner) RelieveDisk(ctx context.Context) error {
-	_, reserve, err := p.driver.measureDisk()
+	disk, err := p.driver.measureDisk()
 	if err != nil {
 		return err
 	}
-	return p.makeRoom(ctx, "", reserve/3, true)
+	wanted := disk.reserve / 3
+	if len(p.driver.thin.copyMounts()) > 0 {
+		wanted = max(wanted, 2*disk.margin)
+	}
+	return p.makeRoom(ctx, "", wanted, true)
 }
 
 // makeRoom deletes volumes in their grace period, oldest first, until so many bytes are free. If

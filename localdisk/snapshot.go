@@ -88,6 +88,11 @@ func (d *Driver) copySnapshot(ctx context.Context, name, volume string) error {
 		}
 		create := func(path string) (*os.File, error) { return d.createCopy(path, volume) }
 		return d.snapshots.createImage(name, create, func(dir string, f *os.File) error {
+			if d.volumes.isThin(volume) {
+				if err := writeMark(dir, thinFile, ""); err != nil {
+					return err
+				}
+			}
 			return errors.Join(d.volumes.copyInto(ctx, volume, dir, f), writeMark(dir, sourceFile, volume))
 		})
 	}))

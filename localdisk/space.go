@@ -94,55 +94,107 @@ func (d *Driver) forgetCapacity() {
 	d.groupAsked = time.Time{}
 }
 
-// measureDisk returns how many bytes are free on the disk of the files, and how many volumes leave alone.
-func (d *Driver) measureDisk() (free, reserve int64, err error) {
-	var fs unix.Statfs_t
-	if err := unix.Statfs(d.cfg.Dir, &fs); err != nil {
-		return 0, 0, fmt.Errorf("read free space of %s: %w", d.cfg.Dir, err)
-	}
-	if d.cfg.KeepFree != nil {
-		reserve = d.cfg.KeepFree(int64(fs.Blocks) * fs.Bsize) //nolint:gosec // no disk has 2^63 bytes
-	}
-	return int64(fs.Bavail) * fs.Bsize, reserve, nil //nolint:gosec // likewise
+// diskSpace describes the disk of the files, in bytes.
+type diskSpace struct {
+	capacity, free int64
+	reserve        int64 // volumes leave it free
+	margin         int64 // thin volumes leave it free beyond the reserve
 }
 
-// measureFree returns how large a new volume in the group may be. For "" that is a file: it may have
-// what is free on the disk, less a reserve and less what volumes and snapshots were promised and
-// have no place for yet. That is negative where others have taken too much.
+// statDisk returns the capacity and the free space of the disk at dir.
+func statDisk(dir string) (diskSpace, error) {
+	var fs unix.Statfs_t
+	if err := unix.Statfs(dir, &fs); err != nil {
+		return diskSpace{}, fmt.Errorf("read free space of %s: %w", dir, err)
+	}
+	return diskSpace{capacity: int64(fs.Blocks) * fs.Bsize, free: int64(fs.Bavail) * fs.Bsize}, nil //nolint:gosec // no disk has 2^63 bytes
+}
+
+// measureDisk is statDisk for the disk of the files, with what volumes leave free there.
+func (d *Driver) measureDisk() (diskSpace, error) {
+	s, err := statDisk(d.cfg.Dir)
+	if err != nil {
+		return s, err
+	}
+	if d.cfg.KeepFree != nil {
+		s.reserve = d.cfg.KeepFree(s.capacity)
+	}
+	s.margin = computeMargin(s.capacity, s.reserve)
+	return s, nil
+}
+
+// measureFree returns how large a new reserved volume in the group may be; for "" that is a file. It is
+// negative where others have taken too much.
 func (d *Driver) measureFree(group volumeGroup) (int64, error) {
 	if group != "" {
 		return group.measureFree()
 	}
-	free, reserve, err := d.measureDisk()
+	disk, err := d.measureDisk()
 	if err != nil {
 		return 0, err
 	}
-	promised := int64(0)
+	free, _, err := d.measureUnpromised()
+	return free - disk.reserve, err
+}
+
+// measureUnpromised returns what is free on the disk, less what volumes and snapshots were promised and
+// have no place for yet. It also returns the thin volumes in use as they were counted.
+func (d *Driver) measureUnpromised() (free int64, mounts map[string]thinMount, err error) {
+	d.thin.measureMounts(d.volumes)
+	mounts = d.thin.copyMounts()
 	for _, dir := range []imageDir{d.volumes, d.snapshots} {
 		all, err := dir.listImages()
 		if err != nil {
-			return 0, err
+			return 0, nil, err
 		}
 		for _, id := range all {
-			if isLogical(dir.pathOf(id)) {
-				continue // it takes nothing of this disk
-			}
-			size, placed, err := dir.statImage(id)
-			if errors.Is(err, errNoVolume) || dir == d.snapshots && !dir.hasMark(id, sharedFile) {
-				continue // a snapshot that shares nothing takes no more than it has
-			}
+			promised, err := d.measurePromised(dir, id, mounts)
 			if err != nil {
-				return 0, err
+				return 0, nil, err
 			}
-			promised += max(size-placed, 0)
+			free -= promised
 		}
 	}
-	return free - reserve - promised, nil
+	// The disk last: what is written meanwhile counts twice rather than not at all.
+	disk, err := statDisk(d.cfg.Dir)
+	return free + disk.free, mounts, err
+}
+
+// measurePromised returns how many bytes of the disk an image may take beyond those that it has.
+func (d *Driver) measurePromised(dir imageDir, id string, mounts map[string]thinMount) (int64, error) {
+	switch {
+	case isLogical(dir.pathOf(id)):
+		return 0, nil // it takes nothing of this disk
+	case dir == d.snapshots && !dir.hasMark(id, sharedFile):
+		return 0, nil // a snapshot that shares nothing takes no more than it has
+	case dir.isThin(id):
+		_, promised := dir.measureThinImage(id, mounts)
+		return promised, nil
+	}
+	size, placed, err := dir.statImage(id)
+	if errors.Is(err, errNoVolume) {
+		return 0, nil
+	}
+	return max(size-placed, 0), err
 }
 
 // takeSpace calls take if there is room for so many bytes in the group, or for "" on the disk of
 // the files; two volumes never count on the same space. Otherwise it returns a *noRoomError.
 func (d *Driver) takeSpace(size int64, group volumeGroup, take func() error) error {
+	return d.takeSpaceAbove(0, size, group, take)
+}
+
+// takeThinSpace is takeSpace for a thin volume, which leaves the margin free.
+func (d *Driver) takeThinSpace(size int64, take func() error) error {
+	disk, err := d.measureDisk()
+	if err != nil {
+		return err
+	}
+	return d.takeSpaceAbove(disk.margin, size, "", take)
+}
+
+// takeSpaceAbove is takeSpace for who leaves so many bytes free.
+func (d *Driver) takeSpaceAbove(margin, size int64, group volumeGroup, take func() error) error {
 	d.space.Lock()
 	defer d.space.Unlock()
 	d.groupAsked = time.Time{}
@@ -150,8 +202,14 @@ func (d *Driver) takeSpace(size int64, group volumeGroup, take func() error) err
 	if err != nil {
 		return err
 	}
-	if size > free {
-		return &noRoomError{node: d.cfg.NodeID, group: group, free: max(free, 0), wanted: size}
+	if size > free-margin {
+		return &noRoomError{node: d.cfg.NodeID, group: group, free: max(free-margin, 0), wanted: size, margin: margin}
+	}
+	if group != "" {
+		return take()
+	}
+	if _, err := d.renewAllowancesLocked(size); err != nil { // thin volumes may have been allowed this room
+		return err
 	}
 	return take()
 }
@@ -161,6 +219,7 @@ type noRoomError struct {
 	node         string
 	group        volumeGroup
 	free, wanted int64
+	margin       int64 // had to stay free, and is not counted in free
 }
 
 func (e *noRoomError) Error() string { return e.GRPCStatus().Err().Error() }

@@ -203,6 +203,11 @@ func (p *Peer) conditionTrouble(c Condition) []Trouble {
 		if d := p.Disk; d != nil && d.SizeBytes > 0 {
 			t.Message = fmt.Sprintf("the disk is %d %% full: it takes no pods", d.Used())
 		}
+	case VolumeSpaceLow:
+		if c.Reason != VolumesFull {
+			return nil
+		}
+		t.Remedy = "delete files in the volumes, or " + p.makeRoom()
 	case memoryPressure:
 		t.Message, t.Remedy = "its memory is nearly used up: it takes no pods without requests", "`ps aux --sort -rss | head`"+p.onThisPeer()+" shows who has it"
 	case pidPressure:

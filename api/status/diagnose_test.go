@@ -108,6 +108,18 @@ func TestEachTroubleHasItsReasonAndRemedy(t *testing.T) {
 			func(p *status.Peer) { p.Health, p.Since, p.SecondCluster = "Restarting", now.Add(-time.Minute), true },
 			"NotReady", time.Minute, status.SecondCluster, "recovered twice", "`skein recover --join NAME`",
 		},
+		"thin volumes that have little room are no trouble yet": {
+			func(p *status.Peer) {
+				p.Conditions = append(p.Conditions, status.Condition{Type: status.VolumeSpaceLow, Status: "True", Reason: "VolumesNearlyFull"})
+			},
+			"Ready", 59 * time.Minute, "", "", "",
+		},
+		"thin volumes that have no room": {
+			func(p *status.Peer) {
+				p.Conditions = append(p.Conditions, status.Condition{Type: status.VolumeSpaceLow, Status: "True", Reason: status.VolumesFull, Message: "no room"})
+			},
+			"Ready", 59 * time.Minute, status.VolumesFull, "no room", "delete files in the volumes",
+		},
 		"diverged": {
 			func(p *status.Peer) { p.Diverged = true }, "Ready", 59 * time.Minute, status.DataDiffer, "differ", "",
 		},

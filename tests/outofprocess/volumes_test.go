@@ -84,7 +84,7 @@ func TestLocalVolumes(t *testing.T) {
 	})
 	servertest.Eventually(t, "the scheduler can read how much is free", func() bool {
 		l, err := api.Admin.StorageV1().CSIStorageCapacities("").List(t.Context(), metav1.ListOptions{})
-		return err == nil && len(l.Items) == 1 && l.Items[0].Capacity.Value() > 0
+		return err == nil && len(l.Items) == 2 && l.Items[0].Capacity.Value() > 0
 	})
 
 	claim := &corev1.PersistentVolumeClaim{
