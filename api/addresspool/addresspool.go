@@ -20,7 +20,7 @@ import (
 	"skein.dev/skein/api/mesh/v1alpha1"
 )
 
-// Annotations of Services of type LoadBalancer.
+// Annotations of Services of type LoadBalancer. MetalLB's stand for them, too: see [Spellings].
 const (
 	// Annotation names the pool that a Service wants its addresses from.
 	Annotation = "mesh.skein.dev/address-pool"
@@ -129,7 +129,8 @@ func Addresses(svc *corev1.Service) []netip.Addr {
 // ExternalAddresses returns the addresses outside of the cluster that a Service has or asks for.
 func ExternalAddresses(svc *corev1.Service) []netip.Addr {
 	out := Addresses(svc)
-	for _, text := range slices.Concat(svc.Spec.ExternalIPs, []string{svc.Spec.LoadBalancerIP}, strings.Split(svc.Annotations[AddressesAnnotation], ",")) {
+	_, wishes := FindAnnotation(svc, AddressesAnnotation)
+	for _, text := range slices.Concat(svc.Spec.ExternalIPs, []string{svc.Spec.LoadBalancerIP}, strings.Split(wishes, ",")) {
 		if a, err := netip.ParseAddr(strings.TrimSpace(text)); err == nil {
 			out = append(out, a.Unmap())
 		}

@@ -50,6 +50,7 @@ type Controller struct {
 	classes   networkinglisters.IngressClassLister
 
 	assigning sync.Mutex // held from looking for a free address or port until it is written
+	reported  sync.Map   // by run.Key: the service's UID, and what its last event named as not carried out
 }
 
 // New takes its informers from kit. members knows which addresses workers have, and withPools says
@@ -83,6 +84,7 @@ func New(kit component.Kit, members member.View, withPools bool) (run.Controller
 		Feed:      run.EnqueueOnChange(members.Changed, c.keysOfAll),
 		Writes:    []string{"services/status"},
 		Recorder:  kit.Recorder,
+		Reset:     c.reported.Clear,
 		Reconcile: c.reconcile,
 	}, nil
 }
@@ -154,12 +156,14 @@ func (c *Controller) listIngresses() []*networkingv1.Ingress {
 func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration, error) {
 	svc, err := c.services.Services(key.Namespace).Get(key.Name)
 	if apierrors.IsNotFound(err) {
+		c.reported.Delete(key)
 		return 0, nil
 	}
 	if err != nil {
 		return 0, fmt.Errorf("read service: %w", err)
 	}
 	pools := c.readPools()
+	c.reportIneffective(key, svc, pools)
 	if wantsFinalizer(svc, pools) != slices.Contains(svc.Finalizers, finalizer) {
 		return 0, c.toggleFinalizer(ctx, svc) // which causes the next reconcile
 	}

@@ -3,6 +3,7 @@ package loadbalancer
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -42,7 +43,7 @@ func newPoolCluster(pools []addresspool.Pool, services []*corev1.Service, nodes 
 // usesPool reports whether the service gets its addresses from pools and not those of machines:
 // it asks for that, or there are pools for services that do not ask.
 func usesPool(svc *corev1.Service, pools []addresspool.Pool) bool {
-	if svc.Annotations[addresspool.Annotation] != "" || svc.Annotations[addresspool.AddressesAnnotation] != "" {
+	if r := readRequest(svc, pools); r.pool != "" || r.addresses != "" {
 		return true
 	}
 	if svc.Spec.LoadBalancerIP != "" { // it may also be a machine's
@@ -53,30 +54,10 @@ func usesPool(svc *corev1.Service, pools []addresspool.Pool) bool {
 	return slices.ContainsFunc(pools, func(p addresspool.Pool) bool { return p.AssignsItself() && p.Serves(svc.Namespace) })
 }
 
-// readWishes returns the addresses that the service asks for.
-func readWishes(svc *corev1.Service) ([]netip.Addr, error) {
-	text := cmp.Or(svc.Annotations[addresspool.AddressesAnnotation], svc.Spec.LoadBalancerIP)
-	if text == "" {
-		return nil, nil
-	}
-	var out []netip.Addr
-	for one := range strings.SplitSeq(text, ",") {
-		a, err := netip.ParseAddr(strings.TrimSpace(one))
-		if err != nil {
-			return nil, fmt.Errorf("it asks for %q, which is no address", one)
-		}
-		if slices.ContainsFunc(out, func(b netip.Addr) bool { return a.Is4() == b.Is4() }) {
-			return nil, fmt.Errorf("it asks for two addresses of one family: %s", text)
-		}
-		out = append(out, a)
-	}
-	return out, nil
-}
-
 // allocateAddresses returns the service's addresses from pools, one of each of its families. It
 // keeps those that it has while it may. why says why there is none, or not all that it needs.
 func allocateAddresses(svc *corev1.Service, c poolCluster) (out []netip.Addr, why string) {
-	wishes, err := readWishes(svc)
+	wishes, err := parseWishes(cmp.Or(readRequest(svc, c.pools).addresses, svc.Spec.LoadBalancerIP))
 	if err != nil {
 		return nil, err.Error()
 	}
@@ -152,7 +133,7 @@ func (c poolCluster) listPools(svc *corev1.Service, is4 bool, wish netip.Addr) (
 	if is4 {
 		family = corev1.IPv4Protocol
 	}
-	named := svc.Annotations[addresspool.Annotation]
+	named := readRequest(svc, c.pools).pool
 	if named != "" && !slices.ContainsFunc(c.pools, func(p addresspool.Pool) bool { return p.Name == named }) {
 		return nil, fmt.Sprintf("there is no address pool %s", named)
 	}
@@ -179,14 +160,21 @@ func (c poolCluster) whyTaken(svc *corev1.Service, a netip.Addr) string {
 		return "is a machine's own address"
 	}
 	for _, o := range c.holders[a] {
-		if o.UID == svc.UID || mayShare(svc, o) {
+		if o.UID == svc.UID {
+			continue
+		}
+		why := whyNotShared(svc, o)
+		if why == "" {
 			continue
 		}
 		// Two have one that may not share it after an edit of either, or after a recovery.
 		if slices.Contains(addresspool.Addresses(svc), a) && compareHolders(svc, o) < 0 {
 			continue
 		}
-		return fmt.Sprintf("is taken by %s/%s", o.Namespace, o.Name)
+		if addresspool.SharingKey(svc) == "" {
+			return fmt.Sprintf("is taken by %s/%s", o.Namespace, o.Name)
+		}
+		return fmt.Sprintf("is taken by %s/%s, and cannot be shared: %s", o.Namespace, o.Name, why)
 	}
 	return ""
 }
@@ -220,13 +208,21 @@ func choosePoolGrant(svc *corev1.Service, addresses []netip.Addr, now time.Time)
 	return portgrant.New(portgrant.InPool, since, svc.Spec.Ports)
 }
 
-// mayShare reports whether two services may have one address: both want it, their ports differ,
-// and any peer can answer for both.
-func mayShare(a, b *corev1.Service) bool {
-	key := a.Annotations[addresspool.SharingAnnotation]
+// whyNotShared returns why two services may not have one address, "" if they may: both want it, their ports
+// differ, and one peer can answer for both. With externalTrafficPolicy Local that takes the same pods, as in MetalLB.
+func whyNotShared(a, b *corev1.Service) string {
+	if key := addresspool.SharingKey(a); key == "" || key != addresspool.SharingKey(b) {
+		return "allow-shared-ip must have the same value on both"
+	}
+	if p := findSharedPort(a, b); p != nil {
+		return fmt.Sprintf("both have the port %d/%s", p.Port, p.Protocol)
+	}
 	local := corev1.ServiceExternalTrafficPolicyLocal
-	return key != "" && key == b.Annotations[addresspool.SharingAnnotation] && findSharedPort(a, b) == nil &&
-		a.Spec.ExternalTrafficPolicy != local && b.Spec.ExternalTrafficPolicy != local
+	haveSamePods := a.Namespace == b.Namespace && len(a.Spec.Selector) > 0 && maps.Equal(a.Spec.Selector, b.Spec.Selector)
+	if (a.Spec.ExternalTrafficPolicy == local || b.Spec.ExternalTrafficPolicy == local) && !haveSamePods {
+		return "with externalTrafficPolicy Local both need the same namespace and the same selector"
+	}
+	return ""
 }
 
 // isAwkward reports whether some devices take the address for that of a network or a broadcast.

@@ -1,6 +1,8 @@
 package owner
 
 import (
+	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -27,6 +29,7 @@ type Place struct {
 // externalTrafficPolicy Local a machine leads them to its own pods alone, so they are spread over
 // the machines with pods, of which the owner may be one. They must be in its network.
 func (c Cluster) PlanRelays(held map[netip.Addr]Place) (out []lb.Relay) {
+	byAddress := map[netip.Addr][]lb.Relay{}
 	for _, svc := range c.Services {
 		if !isRelayed(svc) {
 			continue
@@ -45,12 +48,40 @@ func (c Cluster) PlanRelays(held map[netip.Addr]Place) (out []lb.Relay) {
 			// With affinity the clients must be known by the time that a second machine has pods.
 			alone := slices.Equal(slices.Concat(r.Ready, r.Draining), []netip.Addr{r.Self}) && r.Affinity == 0
 			if len(r.Ready) > 0 && !alone {
-				out = append(out, r)
+				byAddress[a] = append(byAddress[a], r)
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b lb.Relay) int { return a.Addr.Compare(b.Addr) })
-	return slices.CompactFunc(out, func(a, b lb.Relay) bool { return a.Addr == b.Addr })
+	for _, a := range slices.SortedFunc(maps.Keys(byAddress), netip.Addr.Compare) {
+		out = append(out, mergeRelays(byAddress[a]))
+	}
+	return out
+}
+
+// mergeRelays returns one relay for the Services that share an address, whatever their order. They select the
+// same pods, but may for a moment disagree on which are ready: new connections go where all are served, if anywhere.
+func mergeRelays(all []lb.Relay) lb.Relay {
+	if len(all) == 1 {
+		return all[0]
+	}
+	merged := lb.Relay{Addr: all[0].Addr, Link: all[0].Link, Self: all[0].Self}
+	for _, r := range all {
+		merged.Ports, merged.Affinity = append(merged.Ports, r.Ports...), max(merged.Affinity, r.Affinity)
+		merged.Ready, merged.Draining = append(merged.Ready, r.Ready...), slices.Concat(merged.Draining, r.Ready, r.Draining)
+	}
+	slices.SortFunc(merged.Ports, func(a, b lb.Port) int {
+		return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.Protocol, b.Protocol))
+	})
+	slices.SortFunc(merged.Ready, netip.Addr.Compare)
+	slices.SortFunc(merged.Draining, netip.Addr.Compare)
+	merged.Ready = slices.Compact(merged.Ready)
+	if common := slices.DeleteFunc(slices.Clone(merged.Ready), func(m netip.Addr) bool {
+		return slices.ContainsFunc(all, func(r lb.Relay) bool { return !slices.Contains(r.Ready, m) })
+	}); len(common) > 0 {
+		merged.Ready = common
+	}
+	merged.Draining = slices.DeleteFunc(slices.Compact(merged.Draining), func(m netip.Addr) bool { return slices.Contains(merged.Ready, m) })
+	return merged
 }
 
 // isRelayed reports whether a Service's connections are spread over machines. Those of a Gateway are

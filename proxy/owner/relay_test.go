@@ -65,3 +65,35 @@ func TestTheOwnerRelaysToTheMachinesWithPods(t *testing.T) {
 		})
 	}
 }
+
+func TestServicesThatShareAnAddressHaveAllTheirPortsRelayed(t *testing.T) {
+	address := netip.MustParseAddr("198.51.100.7")
+	c := owner.Cluster{
+		Pools: addresspool.Read([]*v1alpha1.AddressPool{{Spec: v1alpha1.AddressPoolSpec{Addresses: []string{"198.51.100.0/28"}}}}),
+		Slices: func(svc *corev1.Service) []*discoveryv1.EndpointSlice { // its name lists the machines with ready pods
+			slice := &discoveryv1.EndpointSlice{}
+			for _, n := range svc.Name {
+				slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{NodeName: new(string(n)), Conditions: discoveryv1.EndpointConditions{Ready: new(true)}})
+			}
+			return []*discoveryv1.EndpointSlice{slice}
+		},
+	}
+	addPeers(&c)
+	for name, port := range map[string]int32{"bc": 53, "abc": 80} {
+		svc := &corev1.Service{Spec: corev1.ServiceSpec{
+			Type: corev1.ServiceTypeLoadBalancer, ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal, Ports: []corev1.ServicePort{{Port: port, Protocol: corev1.ProtocolTCP}},
+		}}
+		svc.Name, svc.Status.LoadBalancer.Ingress = name, []corev1.LoadBalancerIngress{{IP: address.String()}}
+		c.Services = append(c.Services, svc)
+	}
+	got := ""
+	for _, r := range c.PlanRelays(map[netip.Addr]owner.Place{address: {Network: netip.MustParsePrefix("192.0.2.201/24")}}) {
+		for _, p := range r.Ports {
+			got += fmt.Sprint(p.Number, " ")
+		}
+		got += strings.ReplaceAll(fmt.Sprint(r.Ready, r.Draining), "192.0.2.", "")
+	}
+	if want := "53 80 [202 203] [201]"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
