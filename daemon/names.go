@@ -82,8 +82,10 @@ func (n *node) collectNames() (*names, error) {
 			Status: corev1.PodStatus{Phase: o.Status.Phase, PodIPs: o.Status.PodIPs},
 		})
 	}
-	if c, err := core.ConfigMaps().Lister().ConfigMaps(dnsConfigNamespace).Get(dnsConfigMap); err == nil {
-		out.ConfigMaps = []*corev1.ConfigMap{{ObjectMeta: stripMetadata(&c.ObjectMeta), Data: c.Data}}
+	if n.dns != nil {
+		for _, c := range n.dns.ConfigMaps() {
+			out.ConfigMaps = append(out.ConfigMaps, &corev1.ConfigMap{ObjectMeta: stripMetadata(&c.ObjectMeta), Data: c.Data, BinaryData: c.BinaryData})
+		}
 	}
 	return &out, nil
 }
@@ -114,11 +116,16 @@ func (n *node) keepNames(ctx context.Context) error {
 			return nil // what an earlier run has left is better than nothing
 		}
 	}
+	var reconfigured <-chan struct{}
+	if n.dns != nil {
+		reconfigured = n.dns.Reconfigured()
+	}
 	for {
 		select {
 		case <-ctx.Done():
 			return n.writeNames()
 		case <-changed:
+		case <-reconfigured:
 		}
 		began := time.Now()
 		if err := n.writeNames(); err != nil {

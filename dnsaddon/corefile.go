@@ -2,295 +2,333 @@ package dnsaddon
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
-	"regexp"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/miekg/dns"
+
+	"skein.dev/skein/internal/userfile"
 )
 
 // corefile has the directives of a CoreDNS configuration that are supported
 // here.
 type corefile struct {
-	upstream []netip.AddrPort // empty: the machine's resolvers
-	stubs    []stubDomain
-	hosts    map[string][]netip.Addr // lower case, fully qualified
-	rewrites []rewrite
+	upstream  []netip.AddrPort // empty: the machine's resolvers
+	stubs     []stubDomain
+	hosts     map[string][]netip.Addr // lower case, fully qualified
+	hostNames map[netip.Addr][]string // for reverse lookups
+	rewrites  []rewrite
+	maxTTLs   []maxTTL
 	// externalDomains have the addresses of Services outside of the cluster: CoreDNS's k8s_external.
 	externalDomains []string
-}
-
-// ignoredPlugins returns the plugins without effect here: they do what is done
-// in any case, or concern the CoreDNS process.
-func ignoredPlugins() []string {
-	return []string{
-		"autopath", "bind", "bufsize", "cache", "debug", "errors", "health", "kubernetes", "lameduck", "loadbalance", "log", "loop", "minimal",
-		"pprof", "prometheus", "ready", "reload", "trace",
-	}
-}
-
-// readCorefile parses the blocks "forward", "hosts", "k8s_external" and "rewrite" of
-// a CoreDNS configuration, for all names and for single domains. It returns what is not
-// supported as sentences for people.
-func readCorefile(text string) (c corefile, unknown []string) {
-	c.hosts = map[string][]netip.Addr{}
-	blocks, unclosed := parseBlocks(text)
-	for _, head := range unclosed {
-		unknown = append(unknown, fmt.Sprintf(`line %d: the block is left out: it has no line with "}"`, head.line))
-	}
-	for _, block := range blocks {
-		domains := serverDomains(block.words)
-		if len(domains) == 0 {
-			unknown = append(unknown, fmt.Sprintf("line %d: %q is no domain", block.line, strings.Join(block.words, " ")))
-			continue
-		}
-		for _, d := range block.block {
-			if why := c.readDirective(domains, d); why != "" {
-				unknown = append(unknown, fmt.Sprintf("line %d: %s", d.line, why))
-			}
-		}
-	}
-	// Of several that hold a name, the longest domain is the most specific.
-	slices.SortStableFunc(c.stubs, func(a, b stubDomain) int { return len(b.domain) - len(a.domain) })
-	return c, unknown
-}
-
-// readDirective reads a directive of a server block. It returns why it is not
-// supported, or "".
-func (c *corefile) readDirective(domains []string, d directive) string {
-	switch name, args := d.words[0], d.words[1:]; {
-	case slices.Contains(ignoredPlugins(), name):
-	case name == "forward":
-		return c.readForward(domains, args, d.block)
-	case name == "hosts":
-		return c.readHosts(args, d.block)
-	case name == "k8s_external":
-		return c.readExternal(domains, args, d.block)
-	case name == "rewrite" && len(d.block) == 0:
-		return c.readRewrite(args)
-	default:
-		return fmt.Sprintf("%q is not supported", name)
-	}
-	return ""
-}
-
-func (c *corefile) readForward(domains, args []string, options []directive) string {
-	if len(args) < 2 {
-		return "forward needs a domain and servers"
-	}
-	var servers []netip.AddrPort
-	for _, s := range args[1:] {
-		if s == "/etc/resolv.conf" && args[0] == "." && slices.Contains(domains, ".") {
-			continue // the machine's resolvers, as without a configuration
-		}
-		at, err := parseServerAddress(s)
-		if err != nil {
-			return fmt.Sprintf("forward to %q is not supported: name an IP address", s)
-		}
-		servers = append(servers, at)
-	}
-	if args[0] != "." {
-		domains = []string{strings.ToLower(dns.Fqdn(args[0]))}
-	}
-	for _, domain := range domains {
-		switch {
-		case domain == ".":
-			c.upstream = servers
-		case len(servers) > 0:
-			c.stubs = append(c.stubs, stubDomain{domain, &upstreamServers{addrs: servers}})
-		}
-	}
-	for _, o := range options {
-		if slices.Contains([]string{"except", "tls", "tls_servername"}, o.words[0]) {
-			return fmt.Sprintf("forward's option %q is not supported", o.words[0])
-		}
-	}
-	return ""
-}
-
-// readExternal reads "k8s_external DOMAIN..."; without any they are those of the server block.
-func (c *corefile) readExternal(domains, args []string, options []directive) string {
-	if len(args) > 0 {
-		domains = serverDomains(args)
-	}
-	if len(domains) == 0 || slices.Contains(domains, ".") {
-		return "k8s_external needs a domain"
-	}
-	if len(options) > 0 { // with "fallthrough" the domain has other names, which must not be denied
-		return fmt.Sprintf("k8s_external is left out: its option %q is not supported", options[0].words[0])
-	}
-	c.externalDomains = append(c.externalDomains, domains...)
-	return ""
 }
 
 func (c *corefile) isBelowExternalDomain(name string) bool {
 	return c != nil && slices.ContainsFunc(c.externalDomains, func(domain string) bool { return dns.IsSubDomain(domain, name) })
 }
 
-// parseServerAddress reads "address" and "address:port", with dns:// before it or not.
-func parseServerAddress(s string) (netip.AddrPort, error) {
-	s = strings.TrimPrefix(s, "dns://")
-	if a, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
-		return netip.AddrPortFrom(a, 53), nil
-	}
-	return netip.ParseAddrPort(s)
+// configFile is a key of one of the two ConfigMaps.
+type configFile struct{ configMap, key string }
+
+// corefileReader makes a corefile of the files of both ConfigMaps. It does no I/O.
+type corefileReader struct {
+	files  map[configFile]string
+	domain string       // the cluster's
+	own    []netip.Addr // of the cluster DNS
+
+	result    corefile
+	remarks   map[string][]string // by ConfigMap: what is not carried out, as sentences for people
+	file      configFile          // that is being read
+	used      map[configFile]bool
+	forwarded map[string]bool // the zones that have their "forward"
+	toMachine []func()        // remarks that hold if the machine's resolvers are not the default ones
 }
 
-// readHosts reads the lines "address name..." of the block. Other names are
-// looked up as with "fallthrough".
-func (c *corefile) readHosts(args []string, lines []directive) string {
-	if len(args) > 0 && strings.HasPrefix(args[0], "/") {
-		return fmt.Sprintf("hosts from the file %s is not supported: write the lines into the block", args[0])
+// readFiles reads them in the order in which k3s's Corefile has them count: the keys *.override, which are lines
+// of the block for all names; the Corefile; the keys *.server, which are further blocks. Unlike there they count
+// without an "import", for a cluster has no Corefile until somebody writes one.
+func (r *corefileReader) readFiles() (*corefile, map[string][]string) {
+	r.result = corefile{hosts: map[string][]netip.Addr{}, hostNames: map[netip.Addr][]string{}}
+	r.remarks, r.used, r.forwarded = map[string][]string{}, map[configFile]bool{}, map[string]bool{}
+	for _, f := range r.listCustomFiles(".override") {
+		r.readDirectives([]string{"."}, r.openFile(f))
 	}
-	var problems []string
-	for _, l := range lines {
-		a, err := netip.ParseAddr(l.words[0])
+	for _, f := range append([]configFile{{configName, configKey}}, r.listCustomFiles(".server")...) {
+		for _, block := range r.openFile(f) {
+			r.readServerBlock(block)
+		}
+	}
+	for _, f := range r.listCustomFiles("") {
+		if !r.used[f] {
+			r.remarks[customName] = append(r.remarks[customName], f.key+" is not read: a key must end in .server or .override")
+		}
+	}
+	if len(r.result.upstream) > 0 {
+		for _, remark := range r.toMachine {
+			remark()
+		}
+	}
+	// Of several that hold a name, the longest domain is the most specific.
+	slices.SortStableFunc(r.result.stubs, func(a, b stubDomain) int { return len(b.domain) - len(a.domain) })
+	slices.SortStableFunc(r.result.maxTTLs, func(a, b maxTTL) int { return len(b.zone) - len(a.zone) })
+	return &r.result, r.remarks
+}
+
+// listCustomFiles returns the keys of coredns-custom with an extension, sorted; all if that is empty.
+func (r *corefileReader) listCustomFiles(extension string) []configFile {
+	all := slices.SortedFunc(maps.Keys(r.files), func(a, b configFile) int { return strings.Compare(a.key, b.key) })
+	return slices.DeleteFunc(all, func(f configFile) bool {
+		return f.configMap != customName || extension != "" && !userfile.HasExtension(f.key, extension)
+	})
+}
+
+// openFile makes f the file that is being read, and returns its directives.
+func (r *corefileReader) openFile(f configFile) []directive {
+	r.file, r.used[f] = f, true
+	blocks, err := parseBlocks(r.files[f])
+	if err == nil {
+		return blocks
+	}
+	r.remarks[f.configMap] = append(r.remarks[f.configMap], fmt.Sprintf("%s, %v, so it is read as far as possible", f.key, err))
+	return liftServerBlocks(blocks)
+}
+
+func (r *corefileReader) addRemark(d directive, format string, args ...any) {
+	r.remarks[r.file.configMap] = append(r.remarks[r.file.configMap], fmt.Sprintf("%s, line %d: %s", r.file.key, d.line, fmt.Sprintf(format, args...)))
+}
+
+func (r *corefileReader) readServerBlock(block directive) {
+	if block.words[0] == "import" {
+		r.readImport(block)
+		return
+	}
+	if len(block.block) == 0 {
+		r.addRemark(block, "%q has no effect: it is no server block with directives between { and }", strings.Join(block.words, " "))
+		return
+	}
+	var zones []string
+	for _, word := range block.words {
+		its, port := parseZones(word)
 		switch {
-		case err == nil:
-			for _, name := range l.words[1:] {
-				name = strings.ToLower(dns.Fqdn(name))
-				c.hosts[name] = append(c.hosts[name], a.Unmap())
-			}
-		case !slices.Contains([]string{"fallthrough", "ttl", "no_reverse", "reload"}, l.words[0]):
-			problems = append(problems, fmt.Sprintf("hosts: %q is no address", l.words[0]))
-		}
-	}
-	return strings.Join(problems, ", ")
-}
-
-// rewrite replaces a name by another.
-type rewrite struct {
-	kind     string // exact, prefix, suffix, substring or regex
-	from, to string
-	pattern  *regexp.Regexp
-}
-
-func (c *corefile) readRewrite(args []string) string {
-	if len(args) > 0 && (args[0] == "stop" || args[0] == "continue") {
-		args = args[1:]
-	}
-	if len(args) < 3 || args[0] != "name" {
-		return fmt.Sprintf("rewrite %s is not supported: only names are rewritten", strings.Join(args, " "))
-	}
-	r := rewrite{kind: "exact"}
-	if slices.Contains([]string{"exact", "prefix", "suffix", "substring", "regex"}, args[1]) {
-		r.kind, args = args[1], args[1:]
-	}
-	if len(args) < 3 {
-		return "rewrite name needs what to replace and by what"
-	}
-	r.from, r.to = args[1], args[2]
-	switch r.kind {
-	case "exact", "suffix":
-		r.from, r.to = strings.ToLower(dns.Fqdn(r.from)), strings.ToLower(dns.Fqdn(r.to))
-	case "regex":
-		p, err := regexp.Compile(r.from)
-		if err != nil {
-			return fmt.Sprintf("rewrite: %v", err)
-		}
-		r.pattern = p
-	}
-	c.rewrites = append(c.rewrites, r)
-	return ""
-}
-
-// rewriteName returns the name to look up in place of name.
-func (r rewrite) rewriteName(name string) (string, bool) {
-	switch r.kind {
-	case "exact":
-		return r.to, name == r.from
-	case "prefix":
-		rest, ok := strings.CutPrefix(name, r.from)
-		return r.to + rest, ok
-	case "suffix":
-		rest, ok := strings.CutSuffix(name, r.from)
-		return rest + r.to, ok
-	case "substring":
-		return strings.ReplaceAll(name, r.from, r.to), strings.Contains(name, r.from)
-	}
-	groups := r.pattern.FindStringSubmatch(name)
-	if groups == nil {
-		return "", false
-	}
-	to := r.to
-	for i, g := range groups {
-		to = strings.ReplaceAll(to, "{"+strconv.Itoa(i)+"}", g)
-	}
-	return strings.ToLower(dns.Fqdn(to)), true
-}
-
-// rewriteName returns the name to look up in place of a lower-case one. Only the
-// first rewrite that matches applies.
-func (c *corefile) rewriteName(name string) (string, bool) {
-	if c == nil {
-		return name, false
-	}
-	for _, r := range c.rewrites {
-		if to, ok := r.rewriteName(name); ok && to != name {
-			return to, true
-		}
-	}
-	return name, false
-}
-
-// directive is a line of a Corefile with its block.
-type directive struct {
-	line  int
-	words []string
-	block []directive
-}
-
-// parseBlocks reads the lines of a Corefile; a "#" begins a comment, and "{"
-// at the end of a line a block. It also returns the heads of the blocks that the text ends in.
-func parseBlocks(text string) (blocks, unclosed []directive) {
-	open := [][]directive{nil}
-	var heads []directive
-	for i, l := range strings.Split(text, "\n") {
-		if at := strings.Index(l, "#"); at >= 0 {
-			l = l[:at]
-		}
-		words := strings.Fields(l)
-		if len(words) == 0 {
+		case len(its) == 0:
+			r.addRemark(block, "%q is no domain", word)
+		case port != 53 && r.file.configMap == customName: // beside the block for port 53, whose names it must not take
+			r.addRemark(block, "%q is left out: only port 53 is served", word)
 			continue
+		case port != 53:
+			r.addRemark(block, "%q is served on port 53", word)
 		}
-		last := len(words) - 1
-		switch {
-		case words[0] == "}":
-			if len(heads) > 0 {
-				head := heads[len(heads)-1]
-				head.block = open[len(open)-1]
-				heads, open = heads[:len(heads)-1], open[:len(open)-1]
-				open[len(open)-1] = append(open[len(open)-1], head)
-			}
-		case words[last] == "{" && last > 0:
-			heads, open = append(heads, directive{line: i + 1, words: words[:last]}), append(open, nil)
-		default:
-			open[len(open)-1] = append(open[len(open)-1], directive{line: i + 1, words: words})
-		}
+		zones = append(zones, its...)
 	}
-	return open[0], heads
+	if len(zones) > 0 {
+		r.readDirectives(zones, block.block)
+	}
 }
 
-// serverDomains returns the domains that a server block is for, as in ".:53" or
-// "corp.example:53 other.example".
-func serverDomains(words []string) []string {
-	var out []string
-	for _, w := range words {
-		w = strings.TrimPrefix(strings.TrimSuffix(w, ","), "dns://")
-		if host, port, ok := strings.Cut(w, ":"); ok {
-			if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+// listIgnoredPlugins returns the plugins without effect here: they do what is done
+// in any case, or concern the CoreDNS process.
+func listIgnoredPlugins() []string {
+	return []string{
+		"autopath", "bind", "bufsize", "debug", "errors", "health", "lameduck", "loadbalance", "loop", "minimal", "pprof", "prometheus", "ready", "reload", "trace",
+	}
+}
+
+// readDirectives reads those of a server block for these zones.
+func (r *corefileReader) readDirectives(zones []string, all []directive) {
+	for _, d := range all {
+		switch name := d.words[0]; name {
+		case "forward":
+			r.readForward(zones, d)
+		case "hosts":
+			r.readHosts(d)
+		case "k8s_external":
+			r.readExternal(zones, d)
+		case "rewrite":
+			r.readRewrite(zones, d)
+		case "cache":
+			r.readCache(zones, d)
+		case "kubernetes":
+			r.readKubernetes(d)
+		case "import":
+			r.readImport(d)
+		default:
+			if !slices.Contains(listIgnoredPlugins(), name) {
+				r.addRemark(d, "%q is not supported", name)
+			}
+		}
+	}
+}
+
+// checkOptions remarks on the lines of d's block that begin with none of the harmless words.
+func (r *corefileReader) checkOptions(d directive, harmless ...string) {
+	for _, o := range d.block {
+		line := strings.Join(o.words, " ")
+		if !slices.ContainsFunc(harmless, func(words string) bool { return strings.HasPrefix(line+" ", words+" ") }) {
+			r.addRemark(o, "the option %q of %s is not supported", line, d.words[0])
+		}
+	}
+}
+
+// readZones returns the names of a server block's zones that the words select; all without words.
+func (r *corefileReader) readZones(d directive, ofBlock, words []string) (zones []string) {
+	if len(words) == 0 {
+		return ofBlock
+	}
+	for _, word := range words {
+		named, _ := parseZones(word)
+		before := len(zones)
+		for _, zone := range named {
+			if isInZones(zone, ofBlock) {
+				zones = append(zones, zone)
 				continue
 			}
-			w = host
+			zones = append(zones, slices.DeleteFunc(slices.Clone(ofBlock), func(own string) bool { return !isSubdomain(own, zone) })...)
 		}
-		if w == "" {
-			w = "."
-		}
-		if _, ok := dns.IsDomainName(w); ok {
-			out = append(out, strings.ToLower(dns.Fqdn(w)))
+		if len(zones) == before {
+			r.addRemark(d, "%s for %q has no effect: that is no domain of its server block", d.words[0], word)
 		}
 	}
-	return out
+	return zones
+}
+
+// readImport passes the imports of coredns-custom, as k3s and AKS write them: its keys are read in any case.
+func (r *corefileReader) readImport(d directive) {
+	if pattern := d.words[len(d.words)-1]; path.Base(path.Dir(pattern)) != "custom" || !userfile.HasExtension(pattern, ".server", ".override") {
+		r.addRemark(d, "import of %q is not supported: write its lines here", pattern)
+	}
+}
+
+// readForward reads "forward ZONE SERVER...". As in CoreDNS the first one for a zone counts.
+func (r *corefileReader) readForward(zones []string, d directive) {
+	if len(d.words) < 3 {
+		r.addRemark(d, "forward needs a domain and servers")
+		return
+	}
+	var servers []netip.AddrPort
+	for _, s := range d.words[2:] {
+		at, err := parseServerAddress(s)
+		switch {
+		case s == "/etc/resolv.conf": // the machine's resolvers, as without a configuration
+		case err != nil:
+			r.addRemark(d, "forward to %q is not supported: name an IP address", s)
+		case slices.Contains(r.own, at.Addr()):
+			r.addRemark(d, "forward to %s is left out: that is the cluster DNS itself", s)
+		default:
+			servers = append(servers, at)
+		}
+	}
+	if len(servers) == 0 && !slices.Contains(d.words, "/etc/resolv.conf") {
+		return
+	}
+	r.checkOptions(d, "max_concurrent", "max_fails", "expire", "health_check", "prefer_udp", "policy random", "policy round_robin")
+	for _, zone := range r.readZones(d, zones, d.words[1:2]) {
+		switch {
+		case r.forwarded[zone]:
+			if len(servers) > 0 {
+				r.addRemark(d, "forward has no effect for %q: an earlier one has that domain", zone)
+			}
+		case zone == ".":
+			r.result.upstream = servers
+		case len(servers) > 0:
+			r.result.stubs = append(r.result.stubs, stubDomain{zone, &upstreamServers{addrs: servers}})
+		default:
+			file := r.file
+			r.toMachine = append(r.toMachine, func() {
+				r.file = file
+				r.addRemark(d, `%q goes to the servers of "forward .", not to the machine's: name IP addresses`, zone)
+			})
+		}
+		r.forwarded[zone] = true
+	}
+}
+
+// readExternal reads "k8s_external DOMAIN..."; without any they are those of the server block.
+func (r *corefileReader) readExternal(zones []string, d directive) {
+	switch zones = r.readZones(d, zones, d.words[1:]); {
+	case slices.Contains(zones, "."):
+		r.addRemark(d, "k8s_external needs a domain")
+	case len(d.block) > 0: // with "fallthrough" the domain has other names, which must not be denied
+		r.addRemark(d, "k8s_external is left out: its option %q is not supported", d.block[0].words[0])
+	default:
+		r.result.externalDomains = append(r.result.externalDomains, zones...)
+	}
+}
+
+// readHosts reads the lines "address name..." of the block, and of the key that CoreDNS's pod would have as the
+// file. Other names are looked up as with "fallthrough".
+func (r *corefileReader) readHosts(d directive) {
+	lines := d.block
+	if len(d.words) > 1 {
+		dir, key := path.Split(d.words[1])
+		f := configFile{map[string]string{"/etc/coredns/": configName, "/etc/coredns/custom/": customName, "custom/": customName}[dir], key}
+		if text, found := r.files[f]; found {
+			inFile, _ := parseBlocks(text) // it has no blocks
+			for _, l := range inFile {
+				lines = append(lines, directive{line: d.line, words: l.words})
+			}
+			r.used[f] = true
+		} else if dir != "" {
+			r.addRemark(d, "hosts from the file %s is not supported: write the lines into the block", d.words[1])
+		}
+	}
+	reverse := !slices.ContainsFunc(lines, func(l directive) bool { return l.words[0] == "no_reverse" })
+	for _, l := range lines {
+		a, err := netip.ParseAddr(l.words[0])
+		if err != nil {
+			if !slices.Contains([]string{"fallthrough", "ttl", "no_reverse", "reload"}, l.words[0]) {
+				r.addRemark(l, "hosts: %q is no address", l.words[0])
+			}
+			continue
+		}
+		for _, name := range l.words[1:] {
+			name, a = strings.ToLower(dns.Fqdn(name)), a.Unmap()
+			if _, ok := dns.IsDomainName(name); !ok || isSubdomain(name, r.domain) || strings.Contains(name, "*") {
+				r.addRemark(l, "hosts: %q has no effect: it must be one name, outside of the cluster's domain", name)
+			} else if r.result.hosts[name] = append(r.result.hosts[name], a); reverse {
+				r.result.hostNames[a] = append(r.result.hostNames[a], name)
+			}
+		}
+	}
+}
+
+// readRewrite reads a rewrite of one line, or with its words in a block.
+func (r *corefileReader) readRewrite(zones []string, d directive) {
+	args := slices.Clone(d.words[1:])
+	for _, l := range d.block {
+		args = append(args, l.words...)
+	}
+	if rule, err := parseRewrite(zones, args); err != nil {
+		r.addRemark(d, "%v", err)
+	} else {
+		r.result.rewrites = append(r.result.rewrites, rule)
+	}
+}
+
+// readCache reads "cache SECONDS ZONE...", of which each part may be missing.
+func (r *corefileReader) readCache(zones []string, d directive) {
+	args, seconds := d.words[1:], uint64(maxPositiveTTL.Seconds())
+	if len(args) > 0 {
+		if n, err := strconv.ParseUint(args[0], 10, 31); err == nil {
+			args, seconds = args[1:], n
+		}
+	}
+	for _, zone := range r.readZones(d, zones, args) {
+		r.result.maxTTLs = append(r.result.maxTTLs, maxTTL{zone, uint32(seconds)})
+	}
+	own := strings.TrimSuffix(r.domain, ".") // its names are never cached
+	r.checkOptions(d, "prefetch", "serve_stale", "disable success "+own, "disable denial "+own)
+}
+
+// readKubernetes remarks on what differs from how the cluster's names are answered in any case.
+func (r *corefileReader) readKubernetes(d directive) {
+	for _, word := range d.words[1:] {
+		if zones, _ := parseZones(word); len(zones) == 0 || !isInZones(zones[0], []string{"arpa."}) && zones[0] != r.domain {
+			r.addRemark(d, "kubernetes for %q has no effect: the cluster's domain is %s", word, strings.TrimSuffix(r.domain, "."))
+		}
+	}
+	r.checkOptions(d, "pods insecure", "fallthrough", "ttl", "upstream")
 }

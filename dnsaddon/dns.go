@@ -20,6 +20,7 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/clusterset"
@@ -138,6 +139,12 @@ func (c *Config) setDefaults() {
 		c.CacheEntries = 16384
 	}
 }
+
+// ConfigMaps returns those that configure the server, read-only. A server whose informers have them answers alike.
+func (d *DNS) ConfigMaps() []*corev1.ConfigMap { return d.feeder.config.listConfigMaps() }
+
+// Reconfigured has a value after a change of [DNS.ConfigMaps] has taken effect. It is for one receiver.
+func (d *DNS) Reconfigured() <-chan struct{} { return d.feeder.config.applied }
 
 // Run answers questions until ctx ends. It returns an error if it cannot listen.
 func (d *DNS) Run(ctx context.Context) error {

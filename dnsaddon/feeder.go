@@ -3,7 +3,6 @@ package dnsaddon
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -14,7 +13,6 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
-	"k8s.io/client-go/tools/events"
 
 	"skein.dev/skein/api/clusterset"
 	"skein.dev/skein/api/component"
@@ -38,22 +36,17 @@ const (
 // indexFeeder updates the index from the informers. Only its run writes to the
 // index.
 type indexFeeder struct {
-	peer          member.Name
-	view          member.View
-	index         *index
-	imports       *index            // of clusterset.local
-	importNames   map[string]string // by the key of the derived Service
-	services      corelisters.ServiceLister
-	pods          corelisters.PodLister
-	configs       corelisters.ConfigMapLister
-	applyCorefile func(*corefile)
-	corefile      string // its last text
-	speaker       component.Speaker
-	recorder      events.EventRecorder // may be nil
-	slices        cache.Indexer
-	synced        []cache.InformerSynced
-	dirty         *component.Dirty[dirtyObject]
-	log           *slog.Logger
+	peer        member.Name
+	view        member.View
+	index       *index
+	imports     *index            // of clusterset.local
+	importNames map[string]string // by the key of the derived Service
+	services    corelisters.ServiceLister
+	pods        corelisters.PodLister
+	config      *configFollower
+	slices      cache.Indexer
+	synced      []cache.InformerSynced
+	dirty       *component.Dirty[dirtyObject]
 }
 
 func newFeeder(c Config, x, imports *index, follow func(*corefile)) (*indexFeeder, error) {
@@ -64,9 +57,15 @@ func newFeeder(c Config, x, imports *index, follow func(*corefile)) (*indexFeede
 	f := &indexFeeder{
 		peer: c.Kit.Peer, view: c.View, index: x, imports: imports, importNames: map[string]string{},
 		services: svc.Lister(), pods: pods.Lister(), slices: eps.GetIndexer(),
-		configs: configs.Lister(), applyCorefile: follow, recorder: c.Kit.Recorder,
-		speaker: component.Speaker{Self: c.Kit.Peer, View: c.View, Nodes: c.Kit.Informers.Core().V1().Nodes().Lister()},
-		dirty:   component.NewDirty[dirtyObject](), log: c.Kit.Log,
+		dirty: component.NewDirty[dirtyObject](),
+		config: &configFollower{
+			shared: configs.Lister().ConfigMaps(configNamespace), domain: c.Domain, own: c.Addresses, apply: follow, applied: make(chan struct{}, 1),
+			speaker:  component.Speaker{Self: c.Kit.Peer, View: c.View, Nodes: c.Kit.Informers.Core().V1().Nodes().Lister()},
+			recorder: c.Kit.Recorder, log: c.Kit.Log,
+		},
+	}
+	if c.Kit.Client != nil {
+		f.config.client = c.Kit.Client.CoreV1().ConfigMaps(configNamespace)
 	}
 	if err := component.IndexSlices(eps); err != nil {
 		return nil, err
@@ -78,7 +77,7 @@ func newFeeder(c Config, x, imports *index, follow func(*corefile)) (*indexFeede
 		{svc.Informer(), f.newHandler(serviceKind, component.ObjectKey)},
 		{eps, f.newHandler(serviceKind, component.ServiceKey)},
 		{pods.Informer(), cache.FilteringResourceEventHandler{FilterFunc: f.isLocalPod, Handler: f.newHandler(podKind, component.ObjectKey)}},
-		{configs.Informer(), cache.FilteringResourceEventHandler{FilterFunc: isCorefile, Handler: f.newHandler(corefileKind, component.ObjectKey)}},
+		{configs.Informer(), cache.FilteringResourceEventHandler{FilterFunc: isConfigMap, Handler: f.newHandler(corefileKind, component.ObjectKey)}},
 	} {
 		reg, err := in.informer.AddEventHandler(in.handler)
 		if err != nil {
@@ -146,6 +145,7 @@ func (f *indexFeeder) markDirty(i dirtyObject) {
 func (f *indexFeeder) run(ctx context.Context, filled func()) error {
 	dead := map[member.Name]bool{}
 	podIPs := map[string][]netip.Addr{}
+	defer f.config.watchCustom(ctx, func() { f.dirty.Add(dirtyObject{kind: corefileKind}) })()
 	// An earlier run may have ended with changes pending: take everything over.
 	if err := f.markAllServicesDirty(); err != nil {
 		return err
@@ -167,7 +167,7 @@ func (f *indexFeeder) run(ctx context.Context, filled func()) error {
 			case podKind:
 				err = f.updatePod(i.key, podIPs)
 			case corefileKind:
-				err = f.updateCorefile(ctx)
+				f.config.update(ctx)
 			default:
 				err = f.updateService(i.key, dead)
 			}
@@ -271,38 +271,3 @@ func (f *indexFeeder) updatePod(key string, known map[string][]netip.Addr) error
 	}
 	return nil
 }
-
-// The ConfigMap with the cluster's own names and resolvers. It is CoreDNS's,
-// which people and charts know.
-const configNamespace, configName, configKey = "kube-system", "coredns", "Corefile"
-
-func isCorefile(obj any) bool {
-	return component.ObjectKey(obj) == configNamespace+"/"+configName
-}
-
-// updateCorefile reads the Corefile again and reports what of it is not
-// supported.
-func (f *indexFeeder) updateCorefile(ctx context.Context) error {
-	text := ""
-	m, err := f.configs.ConfigMaps(configNamespace).Get(configName)
-	switch {
-	case err == nil:
-		text = m.Data[configKey]
-	case !apierrors.IsNotFound(err):
-		return fmt.Errorf("get config map %s: %w", configName, err)
-	}
-	if text == f.corefile {
-		return nil
-	}
-	f.corefile = text
-	c, unknown := readCorefile(text)
-	f.applyCorefile(&c)
-	f.log.InfoContext(ctx, "dns configuration read", "configMap", configNamespace+"/"+configName, "notCarriedOut", unknown)
-	if note := strings.Join(unknown, "; "); note != "" && f.recorder != nil && f.speaker.Speaks() {
-		f.recorder.Eventf(m, nil, corev1.EventTypeWarning, "CorefileNotCarriedOut", "Reading", "%s", note[:min(len(note), maxEventNote)])
-	}
-	return nil
-}
-
-// maxEventNote is the API's limit for the note of an event.
-const maxEventNote = 1024

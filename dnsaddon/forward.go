@@ -47,6 +47,7 @@ type forwarder struct {
 	askServer func(ctx context.Context, req *dns.Msg, server netip.AddrPort) (*dns.Msg, error)
 	servers   atomic.Pointer[upstreamServers]
 	stubs     atomic.Pointer[[]stubDomain] // the most specific first
+	maxTTLs   atomic.Pointer[[]maxTTL]     // likewise
 	cache     *upstreamCache
 	counts    *requestMetrics
 	inFlight  singleflight.Group
@@ -64,6 +65,24 @@ type upstreamServers struct {
 type stubDomain struct {
 	domain  string // lower case, fully qualified
 	servers *upstreamServers
+}
+
+// maxTTL bounds for how long this server and its clients keep the answers for a zone: CoreDNS's "cache".
+type maxTTL struct {
+	zone    string
+	seconds uint32
+}
+
+// limitTTL returns m with no TTL above the bound for the name.
+func (f *forwarder) limitTTL(name string, m *dns.Msg) *dns.Msg {
+	if all := f.maxTTLs.Load(); all != nil {
+		for _, limit := range *all {
+			if isSubdomain(name, limit.zone) {
+				return copyWithTTL(m, func(ttl uint32) uint32 { return min(ttl, limit.seconds) })
+			}
+		}
+	}
+	return m
 }
 
 func newForwarder(entries int) *forwarder {
@@ -185,6 +204,7 @@ func (f *forwarder) askUpstream(ctx context.Context, q question) (*dns.Msg, erro
 			continue
 		}
 		up.lastGood.Store(uint32(n))
+		m = f.limitTTL(q.name, m)
 		if f.upstreamsOf(q.name) == up { // else the configuration has changed meanwhile
 			f.cache.putAnswer(q, m, time.Now())
 		}

@@ -72,6 +72,10 @@ func FuzzCorefile(f *testing.F) {
 	f.Add(".:53 {\n forward . 198.51.100.1 dns://[2001:db8::1]:54 {\n  except a\n }\n hosts {\n  198.51.100.2 a.b\n  fallthrough\n }\n}\n", "a.b.")
 	f.Add("corp.example, b:53 {\n rewrite name regex (.*)\\.a {1}.b\n rewrite name suffix .c .d # e\n k8s_external\n}\n", "x.a.")
 	f.Fuzz(func(t *testing.T, text, name string) {
+		readCorefile := func(text string) (*corefile, []string) {
+			c, remarks := (&corefileReader{files: map[configFile]string{{configName, configKey}: text}, domain: "cluster.local."}).readFiles()
+			return c, remarks[configName]
+		}
 		c, unknown := readCorefile(text)
 		to, _ := c.rewriteName(name)
 		windows, same := readCorefile(strings.ReplaceAll(text, "\n", "\r\n"))

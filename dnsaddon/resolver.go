@@ -4,7 +4,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -289,6 +288,9 @@ func (r *resolver) lookupExternal(ctx context.Context, q question, wait bool) (m
 			return m, false
 		}
 	}
+	if m = r.lookupHostNames(q); m != nil {
+		return m, false
+	}
 	// Another implementation of multi-cluster services may have a server of its own.
 	if rel, ok := r.imports.relativeName(q.name); ok && r.forward.findStub(q.name) == nil {
 		return r.lookupImport(q, rel), false
@@ -303,6 +305,23 @@ func (r *resolver) lookupExternal(ctx context.Context, q question, wait bool) (m
 		return nil, false
 	}
 	return m, false
+}
+
+// lookupHostNames answers a reverse lookup from the hosts of the Corefile; nil if they do not have the address.
+func (r *resolver) lookupHostNames(q question) *dns.Msg {
+	c := r.corefile.Load()
+	if c == nil || q.qtype != dns.TypePTR {
+		return nil
+	}
+	a, ok := reverseAddr(q.name)
+	if !ok || len(c.hostNames[a]) == 0 {
+		return nil
+	}
+	m := &dns.Msg{}
+	for _, name := range c.hostNames[a] {
+		m.Answer = append(m.Answer, &dns.PTR{Hdr: r.zone.recordHeader(q.name, dns.TypePTR), Ptr: name})
+	}
+	return m
 }
 
 // lookupImport returns the answer for a name below clusterset.local, nil if that is not known yet.
@@ -339,10 +358,10 @@ func (r *resolver) reloadResolvConf() {
 
 // applyCorefile puts a Corefile into effect and empties the cache.
 func (r *resolver) applyCorefile(c *corefile) {
-	c.upstream = slices.DeleteFunc(c.upstream, func(s netip.AddrPort) bool { return slices.Contains(r.own, s.Addr()) })
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.forward.stubs.Store(&c.stubs)
+	r.forward.maxTTLs.Store(&c.maxTTLs)
 	if len(c.upstream) > 0 {
 		r.forward.setServers(c.upstream)
 	} else {

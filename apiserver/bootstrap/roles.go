@@ -102,7 +102,7 @@ func componentAccess() (a Access) {
 	// Upstream gives these controllers no permission for events.
 	role("system:skein-recorder", accountSubjects("clusterrole-aggregation-controller", "namespace-controller", "pod-garbage-collector", "podcertificaterequestcleaner", "legacy-service-account-token-cleaner"), record)
 	role("system:skein-dns", userSubject("system:skein-dns"),
-		newRule("", resourceNames("services", "pods", "nodes", "configmaps"), readVerbs()...), // the config map is kube-system/coredns
+		newRule("", resourceNames("services", "pods", "nodes", "configmaps"), readVerbs()...), // the config maps are coredns and coredns-custom in kube-system
 		newRule("discovery.k8s.io", resourceNames("endpointslices"), readVerbs()...),
 		record)
 	role("system:skein-ingress", userSubject("system:skein-ingress"),
@@ -154,7 +154,7 @@ func componentAccess() (a Access) {
 		readMonitors(), readDefinitionsOfMonitors(),
 		rbacv1.PolicyRule{NonResourceURLs: []string{status.Path}, Verbs: []string{"get"}})
 	names := newRule("", resourceNames("configmaps"), readVerbs()...)
-	names.ResourceNames = []string{"coredns"} // users' own names and resolvers
+	names.ResourceNames = []string{"coredns", "coredns-custom"} // users' own names and resolvers
 	a.Roles = append(a.Roles, &rbacv1.Role{ObjectMeta: defaultMeta(metav1.NamespaceSystem, "system:skein-worker"), Rules: []rbacv1.PolicyRule{names}})
 	a.RoleBindings = append(a.RoleBindings, &rbacv1.RoleBinding{
 		ObjectMeta: defaultMeta(metav1.NamespaceSystem, "system:skein-worker"), Subjects: workers,
