@@ -21,6 +21,10 @@ import (
 func (s *Server) installCustomMetrics(g *genericapiserver.GenericAPIServer) error {
 	server := &custommetrics.Server{
 		Query: s.cfg.QueryMetrics, FindResource: s.findDescribedResource,
+		IsReplaced: func(gv schema.GroupVersion) bool {
+			remote := s.fastPath.remoteVersions.Load()
+			return remote != nil && (*remote)[gv]
+		},
 		Scalers: func(namespace string) []*autoscalingv2.HorizontalPodAutoscaler {
 			return slices.Collect(objects.All[*autoscalingv2.HorizontalPodAutoscaler](s.objects, "autoscaling/horizontalpodautoscalers", namespace))
 		},

@@ -21,6 +21,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/endpoints/handlers/responsewriters"
 	"k8s.io/apiserver/pkg/endpoints/request"
+	customv1beta1 "k8s.io/metrics/pkg/apis/custom_metrics/v1beta1"
 	custom "k8s.io/metrics/pkg/apis/custom_metrics/v1beta2"
 	external "k8s.io/metrics/pkg/apis/external_metrics/v1beta1"
 )
@@ -54,11 +55,13 @@ type Server struct {
 	Scalers func(namespace string) []*autoscalingv2.HorizontalPodAutoscaler
 	// FindResource returns nil for a resource that the API does not have.
 	FindResource func(schema.GroupResource) *Resource
+	// IsReplaced reports whether an APIService hands a version to another server.
+	IsReplaced func(schema.GroupVersion) bool
 }
 
 // GroupVersions returns what a Server serves.
 func GroupVersions() []schema.GroupVersion {
-	return []schema.GroupVersion{custom.SchemeGroupVersion, external.SchemeGroupVersion}
+	return []schema.GroupVersion{custom.SchemeGroupVersion, customv1beta1.SchemeGroupVersion, external.SchemeGroupVersion}
 }
 
 // ListResources returns what discovery shows of one of GroupVersions. Any series is a metric, so
@@ -119,7 +122,25 @@ func (s *Server) answerRequest(r *http.Request) (any, error) {
 	default:
 		return nil, newNotFound("the server could not find the requested resource")
 	}
-	return s.listCustomValues(r.Context(), q)
+	if info.APIVersion == custom.SchemeGroupVersion.Version {
+		return s.listCustomValues(r.Context(), q)
+	}
+	if s.IsReplaced(custom.SchemeGroupVersion) { // autoscalers ask for the older version first, and must go on to the adapter
+		return nil, newNotFound("another server is installed for %s: ask for that version", custom.SchemeGroupVersion)
+	}
+	list, err := s.listCustomValues(r.Context(), q)
+	if err != nil {
+		return nil, err
+	}
+	return convertToV1beta1(list), nil
+}
+
+func convertToV1beta1(list *custom.MetricValueList) *customv1beta1.MetricValueList {
+	old := &customv1beta1.MetricValueList{TypeMeta: metav1.TypeMeta{APIVersion: customv1beta1.SchemeGroupVersion.String(), Kind: list.Kind}}
+	for _, v := range list.Items {
+		old.Items = append(old.Items, customv1beta1.MetricValue{DescribedObject: v.DescribedObject, MetricName: v.Metric.Name, Timestamp: v.Timestamp, Value: v.Value})
+	}
+	return old
 }
 
 // question is what a request asks for.
@@ -132,7 +153,8 @@ type question struct {
 	objects  labels.Selector
 }
 
-// runQuery returns the metric's query, and those of its results that the question selects.
+// runQuery returns the first of the metric's queries with results that the question selects, and these. If none
+// has any, it returns the first.
 func (s *Server) runQuery(ctx context.Context, q question) (string, []Sample, error) {
 	if s.Query == nil {
 		return "", nil, apierrors.NewServiceUnavailable("this peer runs with --monitoring=false, and no other server is installed for this API")
@@ -141,18 +163,23 @@ func (s *Server) runQuery(ctx context.Context, q question) (string, []Sample, er
 	if q.namespace != "" { // nobody's annotation may speak for the whole cluster
 		scalers = s.Scalers(q.namespace)
 	}
-	query, err := chooseQuery(scalers, q.resource, q.metric)
+	queries, err := chooseQueries(scalers, q.resource, q.metric)
 	if err != nil {
 		return "", nil, err
 	}
-	samples, err := s.Query(ctx, q.namespace, query)
-	if err != nil {
-		return "", nil, apierrors.NewServiceUnavailable(fmt.Sprintf("evaluate %s: %v", query, err))
+	for _, query := range queries {
+		samples, err := s.Query(ctx, q.namespace, query)
+		if err != nil {
+			return "", nil, apierrors.NewServiceUnavailable(fmt.Sprintf("evaluate %s: %v", query, err))
+		}
+		if samples = slices.DeleteFunc(samples, func(s Sample) bool { return !q.series.Matches(labels.Set(s.Labels)) }); len(samples) > 0 {
+			return query, samples, nil
+		}
 	}
-	return query, slices.DeleteFunc(samples, func(s Sample) bool { return !q.series.Matches(labels.Set(s.Labels)) }), nil
+	return queries[0], nil, nil
 }
 
-func (s *Server) listCustomValues(ctx context.Context, q question) (any, error) {
+func (s *Server) listCustomValues(ctx context.Context, q question) (*custom.MetricValueList, error) {
 	resource := s.FindResource(q.resource)
 	if resource == nil || q.name == allObjects && resource.Select == nil && !q.objects.Empty() {
 		return nil, newNotFound("the server has no resource %s to select from", q.resource)

@@ -34,6 +34,12 @@ func query(_ context.Context, namespace, query string) ([]custommetrics.Sample, 
 			sample(1.5, "pod=a,code=200"), sample(2, "pod=a,code=500"), sample(7, "pod=other"), sample(9, "pod=gone"), sample(11, ""),
 		},
 		"default: avg_over_time(skein_ingress_backend_active_requests[1m])": {sample(3, "service=shop"), sample(4, "service=shop"), sample(5, "service=x")},
+		"default: rate(http_requests_total[5m])":                            {sample(4, "pod=a")},
+		"default: rate(process_cpu_seconds_total[5m])":                      {sample(0.25, "pod=a")},
+		`default: {__name__="jobs"}`:                                        {sample(6, "pod=a")},
+		"default: rate(jobs_total[5m])":                                     {sample(1, "pod=a,state=done")},
+		`default: rate(container_cpu_usage_seconds_total{container!=""}[5m]) or on (namespace, pod) rate(container_cpu_usage_seconds_total{pod!=""}[5m])`: {sample(0.5, "pod=a")},
+		`default: container_memory_usage_bytes{container!=""} or on (namespace, pod) container_memory_usage_bytes{pod!=""}`:                               {sample(9, "pod=a")},
 		"default: sum(jobs)":      {sample(42, "")},
 		"default: jobs / nothing": {sample(math.NaN(), ""), sample(1e18, "")},
 	}[namespace+": "+query], nil
@@ -116,4 +122,35 @@ func TestUpstreamsClientsGetMetricsByQueries(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", rule, c.got, c.want)
 		}
 	}
+}
+
+func TestPrometheusAdaptersDefaultNamesWorkInBothVersions(t *testing.T) {
+	f := startWithObjects(t)
+	mapper := restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(f.Admin.Discovery()))
+	ask := func(version, metric string) string {
+		client, err := customclient.NewForVersionForConfig(f.AdminConfig(t), mapper, schema.GroupVersion{Group: "custom.metrics.k8s.io", Version: version})
+		if err != nil {
+			t.Fatal(err)
+		}
+		v, err := client.NamespacedMetrics("default").GetForObject(schema.GroupKind{Kind: "Pod"}, "a", metric, labels.Everything())
+		if err != nil {
+			return err.Error()
+		}
+		return v.Metric.Name + "=" + v.Value.String()
+	}
+	for metric, want := range map[string]string{"http_requests": "4", "process_cpu": "250m", "cpu_usage": "500m", "memory_usage_bytes": "9", "jobs": "6"} {
+		for _, version := range []string{"v1beta1", "v1beta2"} {
+			if got := ask(version, metric); got != metric+"="+want {
+				t.Errorf("%s: got %q, want %s=%s", version, got, metric, want)
+			}
+		}
+	}
+	const adapter = `{"metadata":{"name":"v1beta2.custom.metrics.k8s.io"},"spec":{"group":"custom.metrics.k8s.io","version":"v1beta2",
+		"groupPriorityMinimum":100,"versionPriority":100,"insecureSkipTLSVerify":true,"service":{"namespace":"default","name":"adapter"}}}`
+	if _, err := f.Admin.Discovery().RESTClient().Post().AbsPath("/apis/apiregistration.k8s.io/v1/apiservices").Body([]byte(adapter)).DoRaw(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	servertest.Eventually(t, "the older version does not hide an adapter of the newer", func() bool {
+		return strings.Contains(ask("v1beta1", "jobs"), "another server is installed")
+	})
 }

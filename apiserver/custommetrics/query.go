@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -33,10 +34,10 @@ func listBuiltIns() []builtIn {
 
 var seriesName = regexp.MustCompile(`^[a-zA-Z_:][a-zA-Z0-9_:]*$`)
 
-// chooseQuery returns the query for a metric of a resource, which is empty for external metrics:
-// the one that the namespace's autoscalers give it, a built-in one, or the series of that name.
+// chooseQueries returns the queries for a metric of a resource, which is empty for external metrics. The first
+// with a result counts: the one that the namespace's autoscalers give it, a built-in one, or the series of that name.
 // NAME_per_second is the rate of NAME_total, as prometheus-adapter's walkthrough has it.
-func chooseQuery(scalers []*autoscalingv2.HorizontalPodAutoscaler, of schema.GroupResource, metric string) (string, error) {
+func chooseQueries(scalers []*autoscalingv2.HorizontalPodAutoscaler, of schema.GroupResource, metric string) ([]string, error) {
 	var query, author string
 	for _, h := range scalers {
 		for key, value := range h.Annotations {
@@ -44,27 +45,44 @@ func chooseQuery(scalers []*autoscalingv2.HorizontalPodAutoscaler, of schema.Gro
 				continue
 			}
 			if author != "" && value != query {
-				return "", apierrors.NewBadRequest(fmt.Sprintf("the autoscalers %s and %s have different queries for the metric %s: give them different names",
+				return nil, apierrors.NewBadRequest(fmt.Sprintf("the autoscalers %s and %s have different queries for the metric %s: give them different names",
 					min(author, h.Name), max(author, h.Name), metric))
 			}
 			query, author = value, h.Name
 		}
 	}
 	if author != "" {
-		return query, nil
+		return []string{query}, nil
 	}
 	for _, b := range listBuiltIns() {
 		if b.resource == of && b.name == metric {
-			return b.query, nil
+			return []string{b.query}, nil
 		}
 	}
 	if !seriesName.MatchString(metric) {
-		return "", newNotFound("no series can be called %s: give the autoscaler its query in the annotation %s%[1]s", metric, AnnotationPrefix)
+		return nil, newNotFound("no series can be called %s: give the autoscaler its query in the annotation %s%[1]s", metric, AnnotationPrefix)
 	}
 	if counter, ok := strings.CutSuffix(metric, "_per_second"); ok {
-		return fmt.Sprintf("{__name__=%q} or rate({__name__=%q}[2m])", metric, counter+"_total"), nil
+		return []string{fmt.Sprintf("{__name__=%q} or rate({__name__=%q}[2m])", metric, counter+"_total")}, nil
 	}
-	return fmt.Sprintf("{__name__=%q}", metric), nil // a bare name could be a keyword, or Inf
+	return append([]string{fmt.Sprintf("{__name__=%q}", metric)}, listAdapterQueries(of, metric)...), nil // a bare name could be a keyword, or Inf
+}
+
+// listAdapterQueries returns what the default rules of prometheus-adapter's chart make of a name: the rate of
+// a counter without its suffix, and for pods and namespaces a container's series without its prefix.
+func listAdapterQueries(of schema.GroupResource, metric string) []string {
+	if of.Empty() || strings.HasSuffix(metric, "_total") {
+		return nil
+	}
+	queries := []string{fmt.Sprintf("rate(%s_total[5m])", metric), fmt.Sprintf("rate(%s_seconds_total[5m])", metric)}
+	if of != corev1.Resource("pods") && of != corev1.Resource("namespaces") {
+		return queries
+	}
+	// A pod's own series is the sum of its containers', which would count twice. That of its network is the only one.
+	for _, form := range []string{"rate(container_%s_seconds_total%s[5m])", "rate(container_%s_total%s[5m])", "container_%s%s"} {
+		queries = append(queries, fmt.Sprintf(form+" or on (namespace, pod) "+form, metric, `{container!=""}`, metric, `{pod!=""}`))
+	}
+	return queries
 }
 
 // sumByObject adds up the samples by the label that names their object. If one object is asked for

@@ -106,8 +106,8 @@ func (c *metricsClient) fetchObject(ctx context.Context, m *autoscalingv2.Object
 }
 
 // fetchCustom returns a custom metric by the names of its objects. Some adapters register
-// only the older version of the API, which the mesh does not serve: it is asked first, or the
-// mesh's own figures would hide theirs.
+// only the older version of the API: it is asked first, or the mesh's own figures would hide theirs.
+// If one registers only the newer version, the mesh has no metrics in the older.
 func (c *metricsClient) fetchCustom(ctx context.Context, objects string, m autoscalingv2.MetricIdentifier, of labels.Selector) (Samples, error) {
 	series, err := selectorText(m.Selector)
 	if err != nil {
