@@ -47,7 +47,7 @@ type Config struct {
 	Kinds         *genericapiserver.GenericAPIServer
 	GroupVersions []schema.GroupVersion
 	// Replaceable are those of them that yield to a server that users install:
-	// metrics-server takes metrics.k8s.io. Their APIServices are hidden from users.
+	// metrics-server takes metrics.k8s.io. Their APIServices are hidden from all users' programs but kubectl.
 	Replaceable []schema.GroupVersion
 	CRDs        cache.SharedIndexInformer
 	Objects     *objects.Reader
@@ -71,6 +71,10 @@ type Aggregator struct {
 func New(c Config) (*Aggregator, error) {
 	c.Generic.MergedResourceConfig = aggregator.DefaultAPIResourceConfigSource()
 	c.Generic.RESTOptionsGetter = placeholderOptions{RESTOptionsGetter: c.Generic.RESTOptionsGetter, hidden: c.Replaceable}
+	buildChain := c.Generic.BuildHandlerChainFunc
+	c.Generic.BuildHandlerChainFunc = func(h http.Handler, cfg *genericapiserver.Config) http.Handler {
+		return buildChain(noteKubectl(h), cfg)
+	}
 	config := &aggregator.Config{
 		GenericConfig: c.Generic,
 		ExtraConfig: aggregator.ExtraConfig{

@@ -2,7 +2,9 @@ package aggregation
 
 import (
 	"context"
+	"net/http"
 	"slices"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -20,7 +22,8 @@ import (
 // placeholderOptions makes the storage of APIServices hide that of a
 // replaceable group while it leads to this server. Who installs another server for
 // the group finds none in the way, as on any cluster without: Helm takes over no
-// object that it did not make.
+// object that it did not make, and after an uninstallation waits until it is gone.
+// Only kubectl sees it, by which people and scripts check that metrics are served.
 type placeholderOptions struct {
 	generic.RESTOptionsGetter
 
@@ -51,8 +54,29 @@ type placeholderStorage struct {
 	hidden []schema.GroupVersion
 }
 
-// isHidden reports whether the object is the placeholder, and a user asks for it.
+type kubectlKey struct{}
+
+// noteKubectl marks the requests of kubectl, under whichever name it runs. The mark grants nothing: it decides
+// whether an object is shown to somebody who may read it. Server-side apply gets none, for it would be in
+// conflict with the placeholder's fields.
+func noteKubectl(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/apis/"+apiregistration.GroupName+"/") &&
+			(r.Header.Get("Kubectl-Command") != "" || strings.HasPrefix(r.UserAgent(), "kubectl/")) &&
+			!strings.HasPrefix(r.Header.Get("Content-Type"), "application/apply-patch") {
+			r = r.WithContext(context.WithValue(r.Context(), kubectlKey{}, true))
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// isHidden reports whether the object is the placeholder, and a user asks for it by another program than kubectl.
 func (s *placeholderStorage) isHidden(ctx context.Context, obj runtime.Object) bool {
+	return ctx.Value(kubectlKey{}) == nil && s.yieldsToUser(ctx, obj)
+}
+
+// yieldsToUser reports whether the object is the placeholder, and a user sends the request.
+func (s *placeholderStorage) yieldsToUser(ctx context.Context, obj runtime.Object) bool {
 	if cached, ok := obj.(runtime.CacheableObject); ok {
 		obj = cached.GetObject()
 	}
@@ -102,7 +126,7 @@ func (s *placeholderStorage) Create(ctx context.Context, key string, obj, out ru
 		return err
 	}
 	return s.Interface.GuaranteedUpdate(ctx, key, out, false, nil, func(have runtime.Object, _ storage.ResponseMeta) (runtime.Object, *uint64, error) {
-		if !s.isHidden(ctx, have) {
+		if !s.yieldsToUser(ctx, have) {
 			return nil, nil, storage.NewKeyExistsError(key, 0)
 		}
 		return obj, nil, nil

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
+	"k8s.io/kube-aggregator/pkg/apis/apiregistration/v1/helper"
 	aggclient "k8s.io/kube-aggregator/pkg/client/clientset_generated/clientset/typed/apiregistration/v1"
 
 	"skein.dev/skein/apiserver/servertest"
@@ -70,6 +71,49 @@ func TestWhoInstallsMetricsServerFindsNothingInTheWay(t *testing.T) {
 		}
 	}
 	servertest.Eventually(t, "this server serves the group again", func() bool { return servesMetrics(t, kube) && isHidden() })
+}
+
+func TestKubectlSeesTheAPIServicesOfMetricsAndReplacesThem(t *testing.T) {
+	f := servertest.Start(t)
+	cfg := f.AdminConfig(t)
+	cfg.UserAgent = "kubectl/v1.37.2"
+	services := aggclient.NewForConfigOrDie(cfg).APIServices()
+	waitForOwn := func(name string) {
+		t.Helper()
+		servertest.Eventually(t, name+" is listed and available", func() bool {
+			list, err := services.List(t.Context(), metav1.ListOptions{FieldSelector: "metadata.name=" + name})
+			svc, getErr := services.Get(t.Context(), name, metav1.GetOptions{})
+			return err == nil && getErr == nil && len(list.Items) == 1 && svc.Spec.Service == nil && helper.IsAPIServiceConditionTrue(svc, apiregistrationv1.Available)
+		})
+	}
+	for _, name := range []string{"v1beta1.custom.metrics.k8s.io", "v1beta2.custom.metrics.k8s.io", "v1beta1.external.metrics.k8s.io"} {
+		waitForOwn(name)
+	}
+	const name = "v1beta1.metrics.k8s.io"
+	theirs := &apiregistrationv1.APIService{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "apiregistration.k8s.io/v1", Kind: "APIService"},
+		ObjectMeta: metav1.ObjectMeta{Name: name},
+		Spec: apiregistrationv1.APIServiceSpec{
+			Group: "metrics.k8s.io", Version: "v1beta1", GroupPriorityMinimum: 100, VersionPriority: 100, InsecureSkipTLSVerify: true,
+			Service: &apiregistrationv1.ServiceReference{Namespace: "kube-system", Name: "metrics-server"},
+		},
+	}
+	for _, how := range []types.PatchType{"create", types.MergePatchType, types.ApplyPatchType} {
+		waitForOwn(name)
+		var got *apiregistrationv1.APIService
+		var err error
+		if how == "create" {
+			got, err = services.Create(t.Context(), theirs, metav1.CreateOptions{})
+		} else {
+			got, err = services.Patch(t.Context(), name, how, encode(t, theirs), metav1.PatchOptions{FieldManager: "kubectl"})
+		}
+		if err != nil || got.Spec.Service == nil {
+			t.Fatalf("%s: got %+v, %v", how, got, err)
+		}
+		if err := services.Delete(t.Context(), name, metav1.DeleteOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 func servesMetrics(t *testing.T, c kubernetes.Interface) bool {
