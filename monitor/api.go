@@ -36,7 +36,7 @@ type API struct {
 func NewAPI(mesh *history.Mesh, authorize func(r *http.Request, namespace string) error) *API {
 	a := &API{mesh: mesh, own: query.NewEngine(mesh)}
 	a.Handler = query.NewAPI(query.APIConfig{Engine: query.NewEngine(mesh), Authorize: authorize, More: map[string]query.Endpoint{
-		"metadata": a.answerMetadata, "targets": a.answerTargets, "rules": a.answerRules, "alerts": a.answerAlerts,
+		"metadata": a.answerMetadata, "targets": a.answerTargets, "rules": a.answerRules, "alerts": a.answerAlerts, "status/config": answerConfig,
 	}})
 	return a
 }
@@ -103,6 +103,12 @@ func gatherJSON[T any](ctx context.Context, mesh *history.Mesh, path string, que
 		warnings = append(warnings, fmt.Sprintf("no answer from %s: %v", f.Machine, f.Err))
 	}
 	return warnings
+}
+
+// answerConfig gives the defaults in the form of Prometheus's configuration. Clients choose their steps and ranges by them.
+func answerConfig(context.Context, query.Request) (query.Reply, error) {
+	return query.Reply{Data: map[string]string{"yaml": fmt.Sprintf("global:\n  scrape_interval: %s\n  scrape_timeout: %s\n  evaluation_interval: %s\n",
+		model.Duration(scrape.DefaultInterval), model.Duration(scrape.DefaultTimeout), model.Duration(rules.DefaultInterval))}}, nil
 }
 
 // maxListed bounds the targets, and the metrics with metadata, that are taken from workers.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -62,5 +63,13 @@ func TestAnAutoscalerGetsNoLargeResult(t *testing.T) {
 	}
 	if got, err := NewAPI(network.Mesh("a", membertest.New("a")), nil).Query(t.Context(), "", "x"); err == nil {
 		t.Errorf("got %d series", len(got))
+	}
+}
+
+func TestTheConfigurationNamesTheIntervals(t *testing.T) {
+	api, w := NewAPI((&historytest.Network{}).Mesh("a", membertest.New("a")), func(*http.Request, string) error { return nil }), httptest.NewRecorder()
+	api.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/api/v1/status/config", nil))
+	if want := `{"status":"success","data":{"yaml":"global:\n  scrape_interval: 30s\n  scrape_timeout: 10s\n  evaluation_interval: 30s\n"}}`; strings.TrimSpace(w.Body.String()) != want {
+		t.Errorf("got %s, want %s", w.Body, want)
 	}
 }

@@ -21,7 +21,7 @@ import (
 func Paths() []string {
 	return []string{
 		"/prometheus/", "/api/v1/query", "/api/v1/query_range", "/api/v1/query_exemplars", "/api/v1/series", "/api/v1/labels", "/api/v1/label/",
-		"/api/v1/metadata", "/api/v1/targets", "/api/v1/rules", "/api/v1/alerts", "/api/v1/status/buildinfo",
+		"/api/v1/metadata", "/api/v1/targets", "/api/v1/rules", "/api/v1/alerts", "/api/v1/status/buildinfo", "/api/v1/status/config", "/api/v1/format_query",
 	}
 }
 
@@ -64,6 +64,7 @@ func NewAPI(c APIConfig) http.Handler {
 	}
 	serve("query", e.answerInstant)
 	serve("query_range", e.answerRange)
+	serve("format_query", answerFormat)
 	serve("series", e.answerSeries)
 	serve("labels", e.answerLabels)
 	serve("label/{name}/values", e.answerLabels)

@@ -68,6 +68,14 @@ func (e *Engine) answerQuery(ctx context.Context, r Request, when span) (Reply, 
 	return newReply(result.Value, result.Warnings, expr), err
 }
 
+func answerFormat(_ context.Context, r Request) (Reply, error) {
+	parsed, err := parseChecked(r.Form.Get("query"), span{})
+	if err != nil {
+		return Reply{}, refuseParameter("query", err)
+	}
+	return Reply{Data: parsed.Pretty(0)}, nil
+}
+
 func (e *Engine) answerSeries(ctx context.Context, r Request) (Reply, error) {
 	if !r.Form.Has("match[]") {
 		return Reply{}, refuseParameter("match[]", errors.New("there is none"))

@@ -106,6 +106,7 @@ func TestCallsAreAnsweredAsPrometheusAnswersThem(t *testing.T) {
 			"/api/v1/query?query=sum(hits)&time=1060":                            vectorOf("180"),
 			"/prometheus/api/v1/query?query=sum(hits)&time=1970-01-01T00:17:40Z": vectorOf("180"),
 			"/api/v1/query?query=1+1&time=4.5":                                   `{"result":[4.5,"2"],"resultType":"scalar"}`,
+			"/api/v1/format_query?query=sum(foo/bar)by(a)":                       `"sum by (a) (foo / bar)"`,
 			"/api/v1/query?query=nothing":                                        `{"result":[],"resultType":"vector"}`,
 			"/api/v1/query_range?query=sum(hits)&start=1000&end=1060&step=1m":    `{"resultType":"matrix","result":[{"metric":{},"values":[[1000,"0"],[1060,"180"]]}]}`,
 			"/api/v1/query_range?query=nothing&start=1000&end=1060&step=15":      `{"resultType":"matrix","result":[]}`,
@@ -139,6 +140,7 @@ func TestBadCallsAreRefusedWithTheirReason(t *testing.T) {
 		}
 		for call, want := range map[string]string{
 			"/prometheus/namespaces/secret/api/v1/labels?":                                      "403 forbidden",
+			"/api/v1/format_query?query=sum(":                                                   "400 bad_data",
 			"/api/v1/query?query=sum(":                                                          "400 bad_data",
 			"/api/v1/query?query=1&time=noon":                                                   "400 bad_data",
 			"/api/v1/query?query=" + doubling:                                                   "400 bad_data",

@@ -28,7 +28,9 @@ import (
 )
 
 const (
-	defaultInterval, minInterval = 30 * time.Second, 10 * time.Second
+	// DefaultInterval is between two evaluations of a group that names no other.
+	DefaultInterval = 30 * time.Second
+	minInterval     = 10 * time.Second
 	// Outside the cluster-wide namespaces a rule has so many labels and annotations, of so many bytes each.
 	maxTexts, maxText = 16, 2 << 10
 	// maxName bounds those of groups, rules, labels and annotations.
@@ -70,7 +72,7 @@ type rule struct {
 }
 
 func (g *group) interval() time.Duration {
-	return max(minInterval, cmp.Or(time.Duration(g.Interval), defaultInterval))
+	return max(minInterval, cmp.Or(time.Duration(g.Interval), DefaultInterval))
 }
 
 // readObject returns the rules of an object that can be evaluated.

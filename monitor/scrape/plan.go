@@ -216,7 +216,7 @@ func (p *plan) addTarget(pod *corev1.Pod, port podPort, e *endpoint, b *labels.B
 	at.RawQuery = params.Encode()
 	t.url, t.labels, t.pinned, t.honorLabels, t.relabelings = at.String(), b.Labels(), []string{"namespace", "pod", store.NodeLabel}, e.HonorLabels, e.ofSeries
 	t.interval = max(minInterval, cmp.Or(time.Duration(e.Interval), DefaultInterval))
-	t.timeout = min(maxTimeout, t.interval, cmp.Or(time.Duration(e.ScrapeTimeout), defaultTimeout))
+	t.timeout = min(maxTimeout, t.interval, cmp.Or(time.Duration(e.ScrapeTimeout), DefaultTimeout))
 	if t.labels.ByteSize() > store.MaxLabelBytes/2 || len(t.url) > store.MaxLabelBytes {
 		return errors.New("its labels or its URL are too long")
 	}

@@ -37,7 +37,7 @@ func (s *Scraper) newSourceLoop(ctx context.Context, source Source) *loop {
 	return &loop{
 		target: target{
 			pool: source.Job + source.Path, labels: labels.NewBuilder(ls).Set("metrics_path", source.Path).Labels(),
-			interval: cmp.Or(source.Interval, DefaultInterval), timeout: defaultTimeout,
+			interval: cmp.Or(source.Interval, DefaultInterval), timeout: DefaultTimeout,
 			honorLabels: true, pinned: []string{"job", store.NodeLabel}, keep: source.Keep,
 		},
 		store: s.cfg.Store, read: source.Read, quota: &store.Quota{Limit: cmp.Or(source.MaxSeries, 3000)},

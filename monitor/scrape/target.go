@@ -20,7 +20,8 @@ import (
 const (
 	// DefaultInterval is the time from one scrape of a target to the next.
 	DefaultInterval = 30 * time.Second
-	defaultTimeout  = 10 * time.Second
+	// DefaultTimeout ends a scrape for which no other is set.
+	DefaultTimeout = 10 * time.Second
 	// onSchedule is by how much a scrape may be late and keep its planned time, which takes one
 	// bit in a chunk where any other takes sixteen.
 	onSchedule = 100 * time.Millisecond
