@@ -179,7 +179,7 @@ func meshCommands(c Config) []*cobra.Command {
 	return []*cobra.Command{
 		onMachine(newUp(c)), onMachine(newJoin(c)), onMachine(newStart(c)), onMachine(newDaemon(c)), onMachine(newStandby(c)), onMachine(newService(c)), onMachine(newCheck(c)),
 		onMachine(newStop(c)), onMachine(newPromote(c)), onMachine(newDemote(c)), onMachine(newWitness(c)), onMachine(newLeave(c)), newRemove(c), newRecover(c), onMachine(newReset(c)), newUpgrade(c),
-		newStatus(c), newUI(c), newSnapshot(c), newKubeconfig(c), newToken(c), newCA(c), newAccountKey(c), newSealKey(c), newSetting(c), newLink(c), newImage(c), onMachine(newLab(c)), onMachine(newVersion(c)), onMachine(newManual(c)),
+		newStatus(c), newUI(c), newSnapshot(c), newKubeconfig(c), newToken(c), newCA(c), newAccountKey(c), newSealKey(c), newSetting(c), newMonitoring(c), newLink(c), newImage(c), onMachine(newLab(c)), onMachine(newVersion(c)), onMachine(newManual(c)),
 	}
 }
 
