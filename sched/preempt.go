@@ -76,13 +76,15 @@ func (s *session) setNomination(ctx context.Context, pod *decide.PodInfo, node s
 	}
 	s.cluster.Nominate(pod, node)
 	s.mu.Unlock()
-	s.runAsync(ctx, func() {
-		err := s.patchStatus(ctx, pod.Object, map[string]any{"nominatedNodeName": node})
-		if err != nil && ctx.Err() == nil {
-			s.scheduler.cfg.Kit.Log.WarnContext(ctx, "writing the nominated node failed", "pod", podKey(pod.Object), "err", err)
-		}
-	})
+	s.runAsync(ctx, func() { s.writeNomination(ctx, pod.Object, node) })
 	return true
+}
+
+// writeNomination sets nominatedNodeName. Scheduling goes on if that fails.
+func (s *session) writeNomination(ctx context.Context, pod *corev1.Pod, node string) {
+	if err := s.patchStatus(ctx, pod, map[string]any{"nominatedNodeName": node}); err != nil && ctx.Err() == nil {
+		s.scheduler.cfg.Kit.Log.WarnContext(ctx, "writing the nominated node failed", "pod", podKey(pod), "err", err)
+	}
 }
 
 // releaseNomination gives the room that is kept for a pod to whoever waits for it.

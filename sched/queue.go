@@ -65,6 +65,7 @@ type queuedPod struct {
 	refusedBy          []string        // rules that refused nodes in the last attempt
 	lastMessage        string          // of the last event
 	locality           string          // what of its data the node has that it is assumed on
+	volumeNode         string          // the node that its status names while its volumes are bound
 	reported           <-chan struct{} // closed once lastMessage is in the pod's status; nil: none was written
 	refused            bool            // its last attempt found no node
 	overtaken          bool            // by an earlier deadline, since its last attempt

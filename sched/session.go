@@ -165,6 +165,7 @@ func (s *session) schedulePod(ctx context.Context, qp *queuedPod, pod *decide.Po
 	}
 	if d.Node == "" {
 		s.parkPod(ctx, qp, pod, s.preemptFor(ctx, pod, snap, d).Message(), d.Rules())
+		s.withdrawVolumeNode(ctx, qp, pod.Object)
 		s.releaseUnusable(ctx, pod)
 		return
 	}
@@ -173,7 +174,14 @@ func (s *session) schedulePod(ctx context.Context, qp *queuedPod, pod *decide.Po
 		if !s.reserveNode(qp, n.Name) {
 			return
 		}
-		s.runAsync(ctx, func() { s.bindClaims(ctx, qp, pod, n, pending) })
+		isNew := qp.volumeNode != n.Name
+		qp.volumeNode = n.Name
+		s.runAsync(ctx, func() {
+			if isNew { // it tells autoscalers and the next holder of the role where the pod is going
+				s.writeNomination(ctx, pod.Object, n.Name)
+			}
+			s.bindClaims(ctx, qp, pod, n, pending)
+		})
 		return
 	}
 	s.mu.Lock()
@@ -219,6 +227,21 @@ func (s *session) reserveNode(qp *queuedPod, node string) bool {
 	s.cluster.ClearNomination(uid)
 	s.cluster.SetPod(node, &held)
 	return true
+}
+
+// withdrawVolumeNode takes the node for which its volumes were being bound out of the status of
+// a pod that fits nowhere now, unless preemption has nominated one.
+func (s *session) withdrawVolumeNode(ctx context.Context, qp *queuedPod, pod *corev1.Pod) {
+	if qp.volumeNode == "" {
+		return
+	}
+	qp.volumeNode = ""
+	s.mu.Lock()
+	isNominated := s.cluster.NominatedNode(pod.UID) != ""
+	s.mu.Unlock()
+	if !isNominated {
+		s.runAsync(ctx, func() { s.writeNomination(ctx, pod, "") })
+	}
 }
 
 // serviceGroups returns the groups of bound pods that are selected by all
