@@ -49,6 +49,7 @@ type rule struct {
 // by the first.
 func allRules() []rule {
 	return []rule{
+		{RuleAffinity, namedNodesFilter},
 		{RuleGangDomain, gangDomainFilter},
 		{RuleUnschedulable, unschedulableFilter},
 		{RuleName, nodeNameFilter},

@@ -10,6 +10,8 @@ const (
 	ReasonTaint          = "node(s) had untolerated taint(s)"
 	ReasonAffinity       = "node(s) didn't match Pod's node affinity/selector"
 	ReasonAddedAffinity  = "node(s) didn't match scheduler-enforced node affinity"
+	ReasonNotNamed       = "node(s) didn't satisfy plugin(s) [" + RuleAffinity + "]"
+	ReasonNamesConflict  = "pod affinity terms conflict"
 	ReasonPorts          = "node(s) didn't have free ports for the requested pod ports"
 	ReasonFeatures       = "node(s) didn't match Pod's required features"
 	ReasonGangDomain     = "node(s) were outside the pod group's topology domain"
@@ -53,6 +55,9 @@ func (d Decision) summarizeRefusals() string {
 		for _, why := range r.Reasons {
 			count[why]++
 		}
+	}
+	if count[ReasonNamesConflict] > 0 { // it is about the pod, not about nodes
+		return fmt.Sprintf("0/%d nodes are available: %s.", d.Nodes, ReasonNamesConflict)
 	}
 	return summarizeReasons(d.Nodes, count)
 }

@@ -1,10 +1,13 @@
 package decide
 
 import (
+	"maps"
 	"slices"
 	"unique"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 )
 
 // nodeNameFilter refuses all nodes but the one that the pod names.
@@ -35,6 +38,55 @@ func unschedulableFilter(_ *Snapshot, p *PodInfo) filter {
 		}
 		return nil
 	}
+}
+
+// namedNodesFilter refuses the nodes that a pod's affinity excludes by their names, before any other
+// rule does: the message for a DaemonSet's pod then has the reasons of its own node alone.
+// Upstream does that in the PreFilter of NodeAffinity.
+func namedNodesFilter(_ *Snapshot, p *PodInfo) filter {
+	names := findNamedNodes(p.Object)
+	if names == nil {
+		return nil
+	}
+	why := oneReason(ReasonNotNamed)
+	if len(names) == 0 {
+		why = oneReason(ReasonNamesConflict)
+	}
+	return func(n *Node) []string {
+		if names.Has(n.Name) {
+			return nil
+		}
+		return why
+	}
+}
+
+// findNamedNodes returns the only nodes that the matchFields of the pod's required affinity allow;
+// nil if there is a term that names none.
+func findNamedNodes(p *corev1.Pod) (all sets.Set[string]) {
+	a := p.Spec.Affinity
+	if a == nil || a.NodeAffinity == nil || a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution == nil {
+		return nil
+	}
+	for _, term := range a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
+		var ofTerm sets.Set[string]
+		for _, r := range term.MatchFields {
+			switch {
+			case r.Key != metav1.ObjectNameField || r.Operator != corev1.NodeSelectorOpIn:
+			case ofTerm == nil:
+				ofTerm = sets.New(r.Values...)
+			default:
+				ofTerm = ofTerm.Intersection(sets.New(r.Values...))
+			}
+		}
+		if ofTerm == nil {
+			return nil
+		}
+		if all == nil {
+			all = sets.New[string]()
+		}
+		maps.Copy(all, ofTerm)
+	}
+	return all
 }
 
 // nodeAffinityFilter refuses nodes outside the pod's selector and required

@@ -3,9 +3,6 @@ package decide
 import (
 	"iter"
 	"slices"
-
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // countWanted returns at how many feasible nodes the search among all ends. The numbers are upstream's.
@@ -54,16 +51,8 @@ func (s *Snapshot) findLikelyNode(p *PodInfo) *Node {
 			}
 		}
 	}
-	a := p.Object.Spec.Affinity
-	if a == nil || a.NodeAffinity == nil || a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution == nil || p.profile().DisabledRules[RuleAffinity] {
-		return nil
-	}
-	if terms := a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms; len(terms) == 1 {
-		for _, r := range terms[0].MatchFields {
-			if r.Key == metav1.ObjectNameField && r.Operator == corev1.NodeSelectorOpIn && len(r.Values) == 1 {
-				return s.Node(r.Values[0])
-			}
-		}
+	if names := findNamedNodes(p.Object); len(names) == 1 && !p.profile().DisabledRules[RuleAffinity] {
+		return s.Node(names.UnsortedList()[0])
 	}
 	return nil
 }
