@@ -97,7 +97,8 @@ func (s *Server) serveCheckpoint(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusNotFound)
 		return
 	}
-	seconds, err := strconv.ParseUint(cmp.Or(r.URL.Query().Get("timeout"), "0"), 10, 31)
+	given := append([]string{"0"}, r.URL.Query()["timeout"]...)
+	seconds, err := strconv.ParseUint(given[len(given)-1], 10, 31)
 	if err != nil {
 		http.Error(w, "cannot parse value of timeout parameter", http.StatusBadRequest)
 		return

@@ -36,6 +36,7 @@ func TestTheSettingsSayWhichPathsLeadIntoTheNode(t *testing.T) {
 		{secret, "GET /stats/summary", `"rssBytes":`}, // of the node: upstream's clients crash without
 		{secret, "POST /checkpoint/ns/a/other", "container not found"},
 		{secret, "POST /checkpoint/ns/a/c?timeout=soon", "cannot parse"},
+		{secret, "POST /checkpoint/ns/a/c?timeout=1&timeout=soon", "cannot parse"}, // the last one counts
 		{secret, "POST /checkpoint/ns/a/c", "checkpointing of ns/a/c failed (method CheckpointContainer not implemented)"},
 		{closed, "GET /containerLogs/ns/a/c", "disabled"},
 		{closed, "POST /exec/ns/a/c", "disabled"},

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -52,37 +53,42 @@ func (s *Server) serveMachineLogs(w http.ResponseWriter, r *http.Request) {
 }
 
 // makeJournalArgs returns the arguments of journalctl for a query. Each value is joined to
-// its option, so that none can be taken for another option.
+// its option, so that none can be taken for another option. An empty parameter counts as absent.
 func makeJournalArgs(q url.Values) ([]string, error) {
 	args := []string{"--utc", "--no-pager", "--output=short-precise"}
-	if len(q["query"]) > maxQueriedUnits {
-		return nil, fmt.Errorf("query: at most %d services", maxQueriedUnits)
+	units := slices.DeleteFunc(slices.Clone(q["query"]), func(unit string) bool { return strings.TrimSpace(unit) == "" })
+	if len(units) == 0 || len(units) > maxQueriedUnits {
+		return nil, fmt.Errorf("query: want 1 to %d services", maxQueriedUnits)
 	}
 	name := regexp.MustCompile(`^[\w.:@-]{1,256}$`)
-	for _, unit := range q["query"] {
+	for _, unit := range units {
 		if !name.MatchString(unit) {
 			return nil, fmt.Errorf("query %q: want names of services, or one file without options", unit)
 		}
 		args = append(args, "--unit="+unit)
 	}
+	var times []time.Time
 	for _, p := range [][2]string{{"sinceTime", "--since"}, {"untilTime", "--until"}} {
-		if !q.Has(p[0]) {
+		if q.Get(p[0]) == "" {
 			continue
 		}
 		t, err := time.Parse(time.RFC3339, q.Get(p[0]))
 		if err != nil {
 			return nil, fmt.Errorf("%s: want a time as in RFC 3339", p[0])
 		}
-		args = append(args, fmt.Sprintf("%s=@%d", p[1], t.Unix()))
+		args, times = append(args, fmt.Sprintf("%s=@%d", p[1], t.Unix())), append(times, t)
 	}
-	if q.Has("tailLines") {
+	if !slices.IsSortedFunc(times, time.Time.Compare) {
+		return nil, errors.New("untilTime: must be after sinceTime")
+	}
+	if q.Get("tailLines") != "" {
 		n, err := strconv.Atoi(q.Get("tailLines"))
 		if err != nil || n < 0 || n > maxQueriedLines {
 			return nil, fmt.Errorf("tailLines: want a number up to %d", maxQueriedLines)
 		}
 		args = append(args, fmt.Sprintf("--lines=%d", n))
 	}
-	if q.Has("boot") {
+	if q.Get("boot") != "" {
 		n, err := strconv.Atoi(q.Get("boot"))
 		if err != nil || n > 0 {
 			return nil, errors.New("boot: want 0 for this one, -1 for the one before, and so on")

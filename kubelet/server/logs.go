@@ -31,10 +31,17 @@ type logQuery struct {
 }
 
 // parseLogQuery reads the options from a URL's query; their names are those of
-// PodLogOptions.
+// PodLogOptions. It may change q.
 func parseLogQuery(q url.Values, now time.Time) (logQuery, error) {
 	var out logQuery
 	var errs []error
+	switch tail := q.Get("tail"); tail { // the older name of tailLines
+	case "":
+	case "all":
+		q.Del("tailLines")
+	default:
+		q.Set("tailLines", tail)
+	}
 	flag := func(name string) (isOn bool) {
 		values := q[name]
 		_ = runtime.Convert_Slice_string_To_bool(&values, &isOn, nil) // never fails
@@ -42,7 +49,7 @@ func parseLogQuery(q url.Values, now time.Time) (logQuery, error) {
 	}
 	num := func(name string, least int64) *int64 {
 		v := q.Get(name)
-		if v == "" || v == "all" {
+		if v == "" {
 			return nil
 		}
 		n, err := strconv.ParseInt(v, 10, 64)
@@ -64,6 +71,9 @@ func parseLogQuery(q url.Values, now time.Time) (logQuery, error) {
 		t, err := time.Parse(time.RFC3339, v)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("sinceTime: %w", err))
+		}
+		if q.Get("sinceSeconds") != "" {
+			errs = append(errs, errors.New("at most one of sinceTime and sinceSeconds may be given"))
 		}
 		out.options.Since = t
 	}

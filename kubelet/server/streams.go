@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 
 	"google.golang.org/grpc/status"
 	"k8s.io/apimachinery/pkg/util/proxy"
@@ -71,13 +72,15 @@ func (s *Server) servePortForward(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	req := &runtimeapi.PortForwardRequest{PodSandboxId: live.ID}
-	for _, p := range r.URL.Query()["port"] {
-		n, err := strconv.ParseInt(p, 10, 32)
-		if err != nil {
-			http.Error(w, "bad port "+p, http.StatusBadRequest)
-			return
+	for _, list := range r.URL.Query()["port"] {
+		for p := range strings.SplitSeq(list, ",") {
+			n, err := strconv.ParseUint(p, 10, 16)
+			if err != nil || n == 0 {
+				http.Error(w, "bad port "+p, http.StatusBadRequest)
+				return
+			}
+			req.Port = append(req.Port, int32(n))
 		}
-		req.Port = append(req.Port, int32(n))
 	}
 	resp, err := s.cfg.Runtime.PortForward(r.Context(), req)
 	s.proxyStream(w, r, resp.GetUrl(), err)
