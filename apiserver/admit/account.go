@@ -47,8 +47,7 @@ func (c Config) serviceAccount(ctx context.Context, a admission.Attributes) erro
 		return err
 	}
 	if sa == nil {
-		return newForbidden(a, "error looking up service account %s/%s: serviceaccount %q not found",
-			a.GetNamespace(), p.Spec.ServiceAccountName, p.Spec.ServiceAccountName)
+		return newMissingAccountError(a, p)
 	}
 	if wantsToken(p, sa) {
 		mountToken(p)
@@ -57,6 +56,11 @@ func (c Config) serviceAccount(ctx context.Context, a admission.Attributes) erro
 		p.Spec.ImagePullSecrets = slices.Clone(sa.ImagePullSecrets)
 	}
 	return nil
+}
+
+func newMissingAccountError(a admission.Attributes, p *corev1.Pod) error {
+	return newForbidden(a, "error looking up service account %s/%s: serviceaccount %q not found",
+		a.GetNamespace(), p.Spec.ServiceAccountName, p.Spec.ServiceAccountName)
 }
 
 // waitForAccount returns a service account, nil if it does not exist. The

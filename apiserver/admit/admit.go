@@ -88,6 +88,7 @@ func (c *Config) listRules() []*rule {
 		{plugin: "LimitRanger", mutate: c.defaultLimits, validate: c.checkLimits, operations: both},
 		{plugin: "VerticalPodAutoscaler", mutate: c.applyRecommendation, validate: c.checkVerticalAutoscaler, operations: both}, // upstream: a webhook
 		{plugin: "ServiceAccount", mutate: c.serviceAccount, operations: create},
+		{plugin: "ServiceAccount", validate: c.checkMountableSecrets, operations: both},
 		{plugin: "NodeRestriction", mutate: c.nodeRestriction, operations: all},
 		{plugin: "TaintNodesByCondition", mutate: taintNodesByCondition, operations: create},
 		{plugin: "AlwaysPullImages", optional: true, mutate: alwaysPullImages, validate: checkAlwaysPullImages, operations: both},
