@@ -30,6 +30,12 @@ func Pod() registry.Kind {
 	}.toStrategy()
 	k.Status = rules[*corev1.Pod]{update: preparePodStatusUpdate, validateUpdate: validation.PodStatusUpdate}.toSubresource()
 	k.Selectable = []string{"status.podIPs"}
+	k.FieldLabel = func(label string) string {
+		if label == "spec.host" { // its name before v1
+			return "spec.nodeName"
+		}
+		return label
+	}
 	k.Subresources = podSubresources()
 	k.Grace = setGracePeriod
 	create := k.Strategy.PrepareCreate

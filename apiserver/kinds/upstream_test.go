@@ -18,6 +18,7 @@ import (
 
 	"skein.dev/skein/apiserver/kinds"
 	"skein.dev/skein/apiserver/registry"
+	"skein.dev/skein/apiserver/validation"
 )
 
 func newScheme(t *testing.T) *registry.Scheme {
@@ -77,6 +78,26 @@ func TestFieldSelectorsAreRefusedInUpstreamsWords(t *testing.T) {
 	} {
 		if _, _, err := scheme.ConvertFieldLabel(kind, "x", "y"); fmt.Sprint(err) != want {
 			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
+func TestPodsAreSelectedByTheOldNameOfTheirNode(t *testing.T) {
+	label, value, err := newScheme(t).ConvertFieldLabel(corev1.SchemeGroupVersion.WithKind("Pod"), "spec.host", "n1")
+	if label != "spec.nodeName" || value != "n1" || err != nil {
+		t.Errorf("got %s=%s, %v; want spec.nodeName=n1", label, value, err)
+	}
+}
+
+func TestADeletionCostIsReadAsUpstreamReadsIt(t *testing.T) {
+	for cost, want := range map[string]bool{
+		"0": true, "-0": true, "-05": true, "2147483647": true,
+		"": false, "+1": false, "05": false, "00": false, "1.0": false, "2147483648": false,
+	} {
+		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{corev1.PodDeletionCost: cost}}}
+		problems := fmt.Sprint(validation.Pod(p))
+		if got := !strings.Contains(problems, corev1.PodDeletionCost); got != want {
+			t.Errorf("%q: valid is %v, want %v", cost, got, want)
 		}
 	}
 }

@@ -56,6 +56,8 @@ type Kind struct {
 	// Selectable lists further fields that selectors may name. No object has
 	// them, so they match nothing.
 	Selectable []string
+	// FieldLabel maps further names of fields to those of Select, and returns others unchanged.
+	FieldLabel func(label string) string
 	// FieldRefusal is the format, with the label as its argument, of the error for any other
 	// field, where upstream has words of its own for the kind.
 	FieldRefusal string

@@ -120,7 +120,7 @@ func (s *Scheme) addKind(k *Kind) error {
 	if k.Default != nil {
 		s.AddTypeDefaultingFunc(k.New(), func(obj any) { k.Default(obj.(runtime.Object)) })
 	}
-	if err := s.addFieldLabels(k, hub, nil); err != nil {
+	if err := s.addFieldLabels(k, hub, k.FieldLabel); err != nil {
 		return err
 	}
 	preferred := []schema.GroupVersion{hub}
@@ -207,7 +207,7 @@ func convertItems(f func(in, out runtime.Object) error) func(in, out runtime.Obj
 }
 
 // addFieldLabels allows the field selectors that the kind declares; rename maps
-// their names in versions other than the hub.
+// the names that gv has for them to those of the hub.
 func (s *Scheme) addFieldLabels(k *Kind, gv schema.GroupVersion, rename func(string) string) error {
 	known := map[string]bool{"metadata.name": true, "metadata.namespace": k.Namespaced}
 	own := false

@@ -67,9 +67,9 @@ func validDeletionCost(annotations map[string]string) bool {
 	if !ok {
 		return true
 	}
-	// Each number has only one valid spelling.
-	n, err := strconv.ParseInt(value, 10, 32)
-	return err == nil && strconv.FormatInt(n, 10) == value
+	// Upstream refuses a plus and a leading zero, but not a zero after a minus.
+	_, err := strconv.ParseInt(value, 10, 32)
+	return err == nil && value[0] != '+' && (value[0] != '0' || value == "0")
 }
 
 func checkDeletionCost(p *problems, path *field.Path, annotations map[string]string) {
