@@ -6,9 +6,14 @@ ORACLE_CASES ?= 150
 ORACLE_SEED  ?= 1
 ORACLE_ONLY  ?=
 
-.PHONY: clients oracle fuzz
+.PHONY: clients clients-go clients-readymade oracle fuzz
 
-clients: build $(CLIENTS)/helm $(CLIENTS)/oldkubectl ## Helm, kubectl, an older kubectl and client-go against a mesh of API-only peers
+clients: clients-readymade clients-go ## clients of others against a mesh: the next two
+
+clients-readymade: build images ## Python, Ansible, JavaScript, OpenTofu and k9s on a lab; needs micromamba and Node.js [NAMES='python k9s']
+	CLIENTS=$(CLIENTS) tests/clients/readymade/run.sh $(NAMES)
+
+clients-go: build $(CLIENTS)/helm $(CLIENTS)/oldkubectl ## Helm, kubectl, an older kubectl and client-go against a mesh of API-only peers
 	cd tests/clients && $(GO) test -count 1 -timeout 30m . -args -skein $(abspath bin/skein) \
 		-helm $(abspath $(CLIENTS)/helm) -oldkubectl $(abspath $(CLIENTS)/oldkubectl)
 
