@@ -52,6 +52,12 @@ func listFiles(dir string) (all []file, _ error) {
 	return all, err
 }
 
+// hasChanged reports whether the file is no longer as it was listed.
+func (f file) hasChanged() bool {
+	info, err := os.Stat(f.path)
+	return err == nil && (info.Size() != f.size || info.ModTime().UnixNano() != f.changed)
+}
+
 // CheckFiles returns an error for each file of dir of which an [Applier] would apply nothing. It asks no API.
 func CheckFiles(dir string) (errs []error) {
 	files, err := listFiles(dir)
@@ -76,7 +82,7 @@ func readObjects(path string) (all []*unstructured.Unstructured, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := userfile.CheckSeparators(raw); err != nil {
+	if err := userfile.CheckDocuments(raw); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	documents := yaml.NewYAMLOrJSONDecoder(bytes.NewReader(raw), len(raw)+1)
@@ -88,11 +94,6 @@ func readObjects(path string) (all []*unstructured.Unstructured, _ error) {
 		}
 		if err == nil && (len(text) == 0 || string(text) == "null") {
 			continue
-		}
-		if err != nil {
-			if line := userfile.FindSyntaxError(raw); line > 0 {
-				return nil, fmt.Errorf("%s: near line %d it is no YAML or JSON in UTF-8 (`skein apply --dry-run=client -f FILE` tells more)", path, line)
-			}
 		}
 		var list unstructured.UnstructuredList
 		if err == nil {

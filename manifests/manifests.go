@@ -129,6 +129,10 @@ func (a *Applier) applyFiles(ctx context.Context, files []file) error {
 	seen := map[string]string{}
 	for _, f := range files {
 		objects, err := readObjects(f.path)
+		if f.hasChanged() { // it may be half written, and to apply that would remove fields; Run comes back to it
+			errs = append(errs, fmt.Errorf("%s is being written", f.path))
+			break
+		}
 		errs = append(errs, err)
 		for _, o := range objects {
 			if err := a.applyObject(ctx, f, o, seen); err != nil {

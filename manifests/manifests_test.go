@@ -1,6 +1,8 @@
 package manifests_test
 
 import (
+	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -140,6 +142,31 @@ func TestManifests(t *testing.T) {
 		}
 	})
 
+	t.Run("that are rewritten during a round are not applied in part", func(t *testing.T) {
+		p := &peer{dir: t.TempDir()}
+		p.write(t, "a.yaml", configMap("before", "a"))
+		p.write(t, "b.yaml", configMap("rewritten", "whole"))
+		p.write(t, "c.yaml", configMap("after", "a"))
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		steps := []func(){func() { p.write(t, "b.yaml", configMap("rewritten", "half")) }, func() {}, cancel}
+		a, err := manifests.New(manifests.Config{
+			Dir: p.dir, Peer: "p1", API: s.AdminConfig(t), Log: slog.New(slog.DiscardHandler), Period: time.Millisecond, Report: func(error) {},
+			Key: func() []byte { // is asked before each object is written
+				steps[0]()
+				steps = append(steps[1:], cancel)
+				return nil
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = a.Run(ctx)
+		if m, err := s.Admin.CoreV1().ConfigMaps("default").Get(t.Context(), "rewritten", metav1.GetOptions{}); err == nil {
+			t.Errorf("it has applied %v", m.Data)
+		}
+	})
+
 	t.Run("are read as Windows saves them", func(t *testing.T) {
 		p := startPeer(t, s, "p1")
 		wide := []byte("\xff\xfe")
@@ -191,4 +218,26 @@ func TestManifests(t *testing.T) {
 		p.waitForReport(t)
 		waitForValue(t, s, "good", "a")
 	})
+}
+
+func TestAFileOfWhichKubernetesWouldReadAPartIsRefused(t *testing.T) {
+	const head = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n"
+	const object = `{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {`
+	for text, want := range map[string]string{
+		head + "data:\n  a: hunter2\n  a: c\n":                       "line 6 repeats the key of line 5",
+		head + "data: {a: b, a: b}\n":                                "",
+		"  " + strings.ReplaceAll(head, "\n", "\n  ") + "\ndata: {}": "near line",
+		configMap("a", "hunter2") + configMap("b", "b"):              "near line",
+		head + "...\n" + head:                                        "near line",
+		object + "}}\n" + object + `"a": "\ud83d\ude80\/"}}`:         "",
+		object + "}}\n" + object + `"a": "b",` + "\n" + `"a": "c"}}`: "line 3 repeats the key of line 2",
+		object + "\"a\": \"caf\xe9\"}}":                              "line 1: it is not in UTF-8",
+		object + "}}\n---\n" + head:                                  "",
+	} {
+		dir := t.TempDir()
+		servertest.WriteFile(t, filepath.Join(dir, "a.yaml"), text)
+		if got := errors.Join(manifests.CheckFiles(dir)...); (got == nil) != (want == "") || got != nil && (!strings.Contains(got.Error(), want) || strings.Contains(got.Error(), "hunter2")) {
+			t.Errorf("%q: got %v, want %q", text, got, want)
+		}
+	}
 }

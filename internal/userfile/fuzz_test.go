@@ -22,8 +22,8 @@ func FuzzSettings(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		all, text, err := read(raw)
+		_, _ = userfile.CheckDocuments(text), userfile.CheckOneDocument(text) // they must not panic
 		if err != nil {
-			userfile.FindSyntaxError(text)
 			return
 		}
 		seen := map[string]bool{}

@@ -59,7 +59,7 @@ func Decode(raw []byte) ([]byte, error) {
 		return nil, errors.New("it is in UTF-32: save it as UTF-8")
 	}
 	if order := findUTF16(raw); order != nil {
-		if len(raw)%2 != 0 {
+		if len(raw)%2 != 0 || endsInASCII(raw) {
 			return nil, errors.New("it begins in UTF-16, but is cut off or goes on in another encoding: save it as UTF-8")
 		}
 		units := make([]uint16, len(raw)/2)
@@ -67,6 +67,9 @@ func Decode(raw []byte) ([]byte, error) {
 			units[i] = order.Uint16(raw[2*i:])
 		}
 		raw = []byte(string(utf16.Decode(units)))
+	}
+	if before, _, found := bytes.Cut(raw, []byte{0}); found {
+		return nil, fmt.Errorf("line %d has a NUL byte, as after a power cut or PowerShell's >>: save it as UTF-8", 1+bytes.Count(before, []byte("\n")))
 	}
 	lineEnd := "\r\n"
 	if !bytes.Contains(raw, []byte("\n")) {
@@ -86,6 +89,13 @@ func findUTF16(raw []byte) binary.ByteOrder {
 		}
 	}
 	return nil
+}
+
+// endsInASCII reports whether raw ends as a line of ASCII does. In UTF-16 these bytes are two
+// characters of scripts that do not go together.
+func endsInASCII(raw []byte) bool {
+	line, ok := bytes.CutSuffix(raw, []byte("\n"))
+	return ok && len(line) >= 3 && !slices.ContainsFunc(line[len(line)-3:], func(c byte) bool { return (c < ' ' || c > '~') && c != '\r' })
 }
 
 // HasExtension reports whether name ends with one of the extensions, in any letter case. They are

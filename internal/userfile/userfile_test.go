@@ -52,7 +52,11 @@ func TestWhatCannotBeReadIsNamed(t *testing.T) {
 	if _, err := userfile.Read(path); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a missing file: got %v", err)
 	}
-	for raw, want := range map[string]string{"\xff\xfea\x00b": "cut off", "\xff\xfe\x00\x00a\x00\x00\x00": "UTF-32"} {
+	for raw, want := range map[string]string{
+		"\xff\xfea\x00b": "cut off", "\xff\xfe\x00\x00a\x00\x00\x00": "UTF-32",
+		"\xff\xfe#\x00A=bcd\n": "goes on in another encoding", // echo >> FILE
+		"A=b\nC\x00=\x00d\x00": "line 2 has a NUL",            // PowerShell's >>
+	} {
 		if err := os.WriteFile(path, []byte(raw), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -102,8 +106,11 @@ func TestWhatADecoderWouldDropIsFound(t *testing.T) {
 	}{
 		{userfile.CheckOneDocument, "---\na: 1\n---\n# nothing\n", ""},
 		{userfile.CheckOneDocument, "a: 1\n---\nb: 2\n", "line 3"},
-		{userfile.CheckSeparators, "kind: A\n---\nkind: B\nlabels: {a: 1, a: 1}\n", ""},
-		{userfile.CheckSeparators, "kind: A\n---\nkind: B\nkind: C\n", "line 4 repeats the key of line 3"},
+		{userfile.CheckOneDocument, "  a: 1\n  b: 2\nc: 3\n", "near line"},
+		{userfile.CheckOneDocument, `{"a": 1}` + "\n" + `{"b": 2}`, "line 2"},
+		{userfile.CheckOneDocument, "a:\n- b: [1]\n  b: [2]\n", "line 3 repeats the key of line 2"},
+		{userfile.CheckDocuments, "kind: A\n---\nkind: B\nlabels: {a: 1, a: 1}\n", ""},
+		{userfile.CheckDocuments, "kind: A\n---\nkind: B\nkind: C\n", "line 4 repeats the key of line 3"},
 	} {
 		if err := row.check([]byte(row.text)); (err == nil) != (row.want == "") || err != nil && !strings.HasPrefix(err.Error(), row.want) {
 			t.Errorf("%q: got %v, want %q", row.text, err, row.want)

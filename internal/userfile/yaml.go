@@ -16,10 +16,8 @@ import (
 // parseDocuments returns the YAML documents of text that are not empty, up to the first error.
 // It expands no alias.
 func parseDocuments(text []byte) (all []*yaml.Node, _ error) {
-	for i, line := range bytes.Split(text, []byte("\n")) {
-		if !utf8.Valid(line) {
-			return nil, fmt.Errorf("line %d: it is not in UTF-8: save the file so", i+1)
-		}
+	if err := checkUTF8(text); err != nil {
+		return nil, err
 	}
 	for documents := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var d yaml.Node
@@ -32,6 +30,15 @@ func parseDocuments(text []byte) (all []*yaml.Node, _ error) {
 			all = append(all, d.Content[0])
 		}
 	}
+}
+
+func checkUTF8(text []byte) error {
+	for i, line := range bytes.Split(text, []byte("\n")) {
+		if !utf8.Valid(line) {
+			return fmt.Errorf("line %d: it is not in UTF-8: save the file so", i+1)
+		}
+	}
+	return nil
 }
 
 // explainSyntax adds to the parser's error what it leaves out: the line if that is the first, and
@@ -48,41 +55,6 @@ func explainSyntax(text []byte, err error) error {
 }
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
-
-// FindSyntaxError returns the line near which text stops being YAML, 0 if there is none or the
-// parser does not tell. It is for those who must not show the parser's words, which may quote a secret.
-func FindSyntaxError(text []byte) (line int) {
-	if _, err := parseDocuments(text); err != nil {
-		_, _ = fmt.Sscanf(err.Error(), "line %d:", &line) // else it stays 0
-	}
-	return line
-}
-
-// CheckOneDocument fails if text has several YAML documents: Kubernetes' decoders read the first,
-// and say nothing of the rest. What is no YAML passes, for its decoder refuses it.
-func CheckOneDocument(text []byte) error {
-	if all, _ := parseDocuments(text); len(all) > 1 {
-		return fmt.Errorf("line %d: only the first YAML document of this file is read", all[1].Line)
-	}
-	return nil
-}
-
-// CheckSeparators fails if a YAML document has one of its outermost keys twice, as when the ---
-// between two objects is missing. Kubernetes' decoders would drop the first in silence.
-func CheckSeparators(text []byte) error {
-	all, _ := parseDocuments(text)
-	for _, d := range all {
-		seen := map[string]int{}
-		for i := 0; d.Kind == yaml.MappingNode && i < len(d.Content); i += 2 {
-			key := d.Content[i]
-			if first, twice := seen[key.Value]; twice && key.Value != "<<" {
-				return fmt.Errorf("line %d repeats the key of line %d: is a --- missing between two objects?", key.Line, first)
-			}
-			seen[key.Value] = key.Line
-		}
-	}
-	return nil
-}
 
 // Setting is one key of a YAML file, with its value as it was typed: no is not false, nor is 010 8.
 type Setting struct {

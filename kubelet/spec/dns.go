@@ -55,9 +55,12 @@ func ParseResolvConf(r io.Reader) (*runtimeapi.DNSConfig, error) {
 
 // ReadResolvConf reads a resolv.conf. A missing file counts as an empty one.
 func ReadResolvConf(path string) (*runtimeapi.DNSConfig, error) {
-	b, err := userfile.Read(path)
+	b, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("read resolv.conf: %w", err)
+	}
+	if text, err := userfile.Decode(b); err == nil { // else the lines that are whole count: pods must start after a power cut
+		b = text
 	}
 	return ParseResolvConf(bytes.NewReader(b))
 }
