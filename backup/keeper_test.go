@@ -285,6 +285,21 @@ func TestNobodyMakingBackupsIsAProblem(t *testing.T) {
 	})
 }
 
+func TestAFirstBackupThatNeverComesIsAProblem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMesh(t)
+		m.schedule("/own", "@every 6h", 3)
+		time.Sleep(10 * time.Minute)
+		if st := m.state(); st.Problem != "" {
+			t.Errorf("too early: %q", st.Problem)
+		}
+		time.Sleep(time.Hour)
+		if st := m.state(); !strings.HasPrefix(st.Problem, "none was made since ") {
+			t.Errorf("problem %q", st.Problem)
+		}
+	})
+}
+
 func TestWithoutAScheduleNothingIsMade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, table := newMesh(t), newRoles("p1")

@@ -139,7 +139,11 @@ func (r *records) readState(ctx context.Context, view store.View, recorded func(
 	slices.Sort(problems)
 	newest := out.Newest()
 	out.Next = s.nextAfter(newest, now)
-	if len(problems) == 0 && !newest.IsZero() && now.Sub(out.Next) > grace {
+	due := out.Next
+	if newest.IsZero() {
+		newest, due = s.Set, s.Set
+	}
+	if len(problems) == 0 && now.Sub(due) > grace {
 		problems = append(problems, "none was made since "+newest.Format(time.RFC3339))
 	}
 	out.Problem = strings.Join(problems, "; ")
