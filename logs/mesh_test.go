@@ -254,6 +254,29 @@ func TestAUserWhoReadsNoAnswerHoldsUpOnlyHimselfAndNotForLong(t *testing.T) {
 	})
 }
 
+func TestThePanelsOfADashboardWaitWhileTheirQueueMoves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := startMesh(t)
+		ctx := request.WithUser(t.Context(), &user.DefaultInfo{Name: "grafana"})
+		codes := make(chan int)
+		for range 10 {
+			go func() {
+				w := httptest.NewRecorder()
+				m.searcher.ServeInTurn(w, httptest.NewRequestWithContext(ctx, http.MethodGet, logsearch.Path, nil), func() (any, error) {
+					time.Sleep(3 * time.Second)
+					return "lines", nil
+				})
+				codes <- w.Code
+			}()
+		}
+		for range 10 {
+			if code := <-codes; code != http.StatusOK {
+				t.Errorf("a panel got %d", code)
+			}
+		}
+	})
+}
+
 func encodeAnswer(raw []byte) []byte { return new(record.Codec).Compress([]byte{0, 0}, raw) }
 
 func TestAWorkerIsBelievedOnlyAboutItsOwnContainers(t *testing.T) {

@@ -10,9 +10,11 @@ import (
 )
 
 const (
-	// maxTurns bounds the requests that one peer works on; a further one waits for waitWithin.
+	// maxTurns bounds the requests that one peer works on. A further one waits for waitWithin, but
+	// only while a turn ends every moveWithin: all panels of a Grafana are one user, and ask at once.
 	maxTurns   = 4
-	waitWithin = 10 * time.Second
+	moveWithin = 10 * time.Second
+	waitWithin = 40 * time.Second
 )
 
 // turns admits requests, one of each user at a time. It is safe for concurrent use.
@@ -40,9 +42,11 @@ func (t *turns) takeTurn(ctx context.Context, user string) error {
 		}
 		select {
 		case <-freed:
+			continue
+		case <-time.After(moveWithin):
 		case <-ctx.Done():
-			return query.Refusal{Status: http.StatusTooManyRequests, Reason: "too many searches are at work"}
 		}
+		return query.Refusal{Status: http.StatusTooManyRequests, Reason: "too many searches are at work"}
 	}
 }
 

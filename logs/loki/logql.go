@@ -140,15 +140,24 @@ func (p *parser) parseFilters(e *expression) {
 			}
 			continue
 		}
-		before := p.rest
 		if !p.acceptToken("|") {
 			return
 		}
+		stage := p.rest
 		if !p.acceptToken("drop") || !p.acceptToken("__error__") { // Grafana adds it to its histogram; no line has that label
-			p.rest = before
-			p.recordSyntaxError("a line filter")
+			p.rest = stage
+			p.refuseStage(p.readWord("a line filter"))
 		}
 	}
+}
+
+// refuseStage records that a stage of a pipeline is LogQL which is not carried out.
+func (p *parser) refuseStage(name string) {
+	if p.err == nil {
+		p.err = fmt.Errorf("the stage %.30q is not carried out: Skein has no parsers, label filters or formats. "+
+			"Match the field with a line filter, such as |= `\"level\":\"error\"` or |= `level=error`", "| "+name)
+	}
+	p.rest = ""
 }
 
 func (p *parser) parseMetric(e *expression) {
