@@ -29,6 +29,8 @@ type LogsConfig struct {
 	MaxSize   string // a quantity of Kubernetes
 	Retention time.Duration
 	Forward   forward.Target
+
+	forwardHealth *forward.Health // nil but in a daemon that forwards
 }
 
 func defaultLogsConfig() LogsConfig { return LogsConfig{MaxSize: "2Gi", Retention: 7 * 24 * time.Hour} }
@@ -38,6 +40,8 @@ func (c *LogsConfig) addFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.Retention, "logs-retention", c.Retention, "how long logs are kept; 0: until their room is needed")
 	fs.StringVar(&c.Forward.URL, "logs-forward", c.Forward.URL, "also send logs to syslog+tcp://, syslog+tls:// or syslog+udp://HOST:PORT, or by OTLP to https://HOST:4318/v1/logs (give it to every peer)")
 	fs.StringVar(&c.Forward.CAFile, "logs-forward-ca-file", c.Forward.CAFile, "authorities of that receiver's certificate (default: the machine's)")
+	fs.StringVar(&c.Forward.CertFile, "logs-forward-cert-file", c.Forward.CertFile, "client certificate that is shown to that receiver")
+	fs.StringVar(&c.Forward.KeyFile, "logs-forward-key-file", c.Forward.KeyFile, "key of that certificate (default: in the same file)")
 	fs.StringVar(&c.Forward.HeadersFile, "logs-forward-headers-file", c.Forward.HeadersFile, `file with a line "Name: value" for each header of OTLP requests, such as Authorization`)
 }
 
@@ -53,7 +57,7 @@ func (c *LogsConfig) completeFlags(logging bool) error {
 	if c.Forward.URL != "" && !logging {
 		return errors.New("logs-forward needs --logging")
 	}
-	for _, path := range []*string{&c.Forward.CAFile, &c.Forward.HeadersFile} {
+	for _, path := range []*string{&c.Forward.CAFile, &c.Forward.CertFile, &c.Forward.KeyFile, &c.Forward.HeadersFile} {
 		if *path != "" {
 			abs, err := filepath.Abs(*path)
 			if err != nil {
@@ -83,6 +87,10 @@ func (n *node) makeLogRecorder() {
 	c.Self, c.Dir, c.PodLogDir, c.Log = n.record.Name, filepath.Join(n.DataDir, logsDir), n.agentDirs.logs, n.log.With("component", "logs")
 	c.MaxBytes, c.Retention, c.Forward = size.Value(), n.Logs.Retention, n.Logs.Forward
 	c.Pods, c.Namespaces = n.informers, cmp.Or(n.policyInformers, n.informers)
+	if c.Forward.URL != "" {
+		c.ForwardHealth = new(forward.Health)
+		n.Logs.forwardHealth, n.nodeAPI.metrics = c.ForwardHealth, append(n.nodeAPI.metrics, c.ForwardHealth)
+	}
 	n.logs.recorder = logs.NewRecorder(c)
 	n.historyAPI.Handle(logs.NodePath, n.logs.recorder)
 }

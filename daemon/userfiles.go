@@ -1,11 +1,13 @@
 package daemon
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +19,7 @@ import (
 	"skein.dev/skein/apiserver/audit"
 	"skein.dev/skein/internal/userfile"
 	"skein.dev/skein/kubelet/credentials"
+	"skein.dev/skein/kubelet/spec"
 	"skein.dev/skein/manifests"
 )
 
@@ -55,11 +58,27 @@ func listUnusedFiles(ctx context.Context, c Config) (lines []string) {
 	for _, path := range listYAMLFiles(c) {
 		check(path, userfile.CheckOneDocument)
 	}
+	for _, path := range listFilesBelow(c.CredentialConfig, ".yaml", ".yml", ".json") {
+		check(path, userfile.CheckOneDocument)
+	}
+	for _, path := range listFilesBelow(c.KubeletConfigDir, ".conf") {
+		check(path, userfile.CheckOneDocument)
+	}
+	for _, path := range listFilesBelow(c.KubeletConfigDir, ".yaml", ".yml", ".json") {
+		if path != c.KubeletConfig {
+			lines = append(lines, path+" is not read: the kubelet's drop-ins end in .conf")
+		}
+	}
 	if c.API.Audit != nil && !c.worker {
 		check(c.API.Audit.PolicyFile, audit.CheckFields)
 	}
 	if c.APIOnly() {
 		return lines
+	}
+	for _, path := range listResolvConfs(c) {
+		if line := adviseResolvConf(path); line != "" {
+			lines = append(lines, line)
+		}
 	}
 	text, err := userfile.Read(findLoginsFile(c))
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) && json.Unmarshal(text, new(credentials.DockerConfig)) != nil {
@@ -71,6 +90,44 @@ func listUnusedFiles(ctx context.Context, c Config) (lines []string) {
 		}
 	}
 	return lines
+}
+
+// listFilesBelow returns the files with one of the extensions below dir; none if that is no directory.
+func listFilesBelow(dir string, extensions ...string) (paths []string) {
+	if dir == "" {
+		return nil
+	}
+	_ = filepath.WalkDir(dir+"/", func(path string, d fs.DirEntry, err error) error { // who reads them tells
+		if err == nil && !d.IsDir() && userfile.HasExtension(path, extensions...) {
+			paths = append(paths, path)
+		}
+		return nil
+	})
+	return paths
+}
+
+// listResolvConfs returns the file by which the cluster's DNS forwards, and the kubelet's if that is another.
+func listResolvConfs(c Config) []string {
+	paths := []string{"/etc/resolv.conf"}
+	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // listRefusedFiles tells
+	if own := k.settings.ResolverConfig; own != nil && *own != "" {
+		paths = append(paths, *own)
+	}
+	return slices.Compact(paths)
+}
+
+// adviseResolvConf returns why pods get no name server of a resolv.conf, "" if they do.
+func adviseResolvConf(path string) string {
+	const effect = "so pods may not resolve names outside the cluster"
+	text, err := userfile.Read(path)
+	if err != nil {
+		return fmt.Sprintf("%v, %s", err, effect)
+	}
+	conf, _ := spec.ParseResolvConf(bytes.NewReader(text)) // it has the lines before one that is too long
+	if slices.ContainsFunc(conf.Servers, func(s string) bool { _, err := netip.ParseAddr(s); return err == nil }) {
+		return ""
+	}
+	return path + " has no line `nameserver ADDRESS`, " + effect
 }
 
 func findLoginsFile(c Config) string { return filepath.Join(c.DataDir, "kubelet", "config.json") }
@@ -119,17 +176,20 @@ func listRefusedFiles(ctx context.Context, c Config) (lines []string) {
 	return lines
 }
 
-// watchFiles tells report which of the administrator's files are not used, or nil, whenever that
-// changes, until ctx ends. While all is well it reads them only after one has changed.
+// watchFiles tells report which of the administrator's files are not used, and whether logs-forward
+// fails, or nil, whenever that changes, until ctx ends. While all is well it reads them only after
+// one has changed.
 func watchFiles(ctx context.Context, c Config, report func(error)) error {
 	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // listRefusedFiles tells
 	paths := append(listYAMLFiles(c), c.KubeletConfigDir, k.settings.StaticPodPath, findLoginsFile(c),
-		c.Logs.Forward.CAFile, c.Logs.Forward.HeadersFile, filepath.Join(c.DataDir, registryDir))
+		c.Logs.Forward.CAFile, c.Logs.Forward.CertFile, c.Logs.Forward.KeyFile, c.Logs.Forward.HeadersFile, filepath.Join(c.DataDir, registryDir))
+	paths = append(paths, listResolvConfs(c)...)
 	var stamps []string
 	for said := ""; ; {
-		if now := stampFiles(paths, 2); said != "" || !slices.Equal(now, stamps) {
+		forwarding := c.Logs.forwardHealth.ListWarnings(time.Now())
+		if now := stampFiles(paths, 2); said != "" || len(forwarding) > 0 || !slices.Equal(now, stamps) {
 			stamps = now
-			switch text := strings.Join(append(listRefusedFiles(ctx, c), listUnusedFiles(ctx, c)...), "; "); {
+			switch text := strings.Join(slices.Concat(listRefusedFiles(ctx, c), listUnusedFiles(ctx, c), forwarding), "; "); {
 			case text == said || ctx.Err() != nil:
 			case text == "":
 				said = ""

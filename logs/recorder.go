@@ -38,6 +38,8 @@ type RecorderConfig struct {
 	MaxBytes  int64
 	Retention time.Duration
 	Forward   forward.Target
+	// ForwardHealth is told how forwarding goes; may be nil.
+	ForwardHealth *forward.Health
 
 	// Pods must show the pods of this machine, Namespaces all namespaces. The caller starts them.
 	Pods, Namespaces informers.SharedInformerFactory
@@ -101,7 +103,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 	defer appenders.Wait()
 	defer cancel()
 
-	forwarder := forward.Open(forward.Config{Target: c.Forward, Self: c.Self, Store: s, SendsEvents: r.isFirstPeer, Log: c.Log})
+	forwarder := forward.Open(forward.Config{Target: c.Forward, Self: c.Self, Store: s, SendsEvents: r.isFirstPeer, Health: c.ForwardHealth, Log: c.Log})
 	appenders.Go(func() { forwarder.Run(ctx) })
 	if c.Mesh != nil {
 		sink := &copies{store: s, codec: &r.codec, view: c.Mesh.View, retention: c.Retention}

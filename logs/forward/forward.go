@@ -5,9 +5,8 @@
 package forward
 
 import (
+	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -21,7 +20,6 @@ import (
 	"skein.dev/skein/api/logsearch"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/sleep"
-	"skein.dev/skein/internal/userfile"
 	"skein.dev/skein/logs/record"
 	"skein.dev/skein/logs/store"
 )
@@ -46,6 +44,9 @@ type Target struct {
 	URL string
 	// CAFile has the authorities of the receiver's certificate; empty: the machine's.
 	CAFile string
+	// CertFile and KeyFile have the certificate that is shown to the receiver, and its key; without
+	// KeyFile that is in CertFile. They are read for each connection.
+	CertFile, KeyFile string
 	// HeadersFile has a line "Name: value" for each header of OTLP. It is read for each request.
 	HeadersFile string
 }
@@ -77,7 +78,7 @@ func (t Target) Check() error {
 		return nil
 	}
 	if t.URL == "" {
-		return errors.New("logs-forward-ca-file and logs-forward-headers-file need logs-forward")
+		return errors.New("the files of logs-forward-ca-file, -cert-file, -key-file and -headers-file need logs-forward")
 	}
 	_, err := t.newSender("")
 	return err
@@ -91,18 +92,12 @@ func (t Target) newSender(host member.Name) (sender, error) {
 		return nil, hint.Add(errors.New("logs-forward: it is no URL"), forms)
 	case u.User != nil:
 		return nil, hint.Add(errors.New("logs-forward: a password is not for the command line"), "put an Authorization header into --logs-forward-headers-file")
-	case t.CAFile != "" && u.Scheme != "https" && u.Scheme != "syslog+tls":
-		return nil, errors.New("logs-forward-ca-file: it is for https and syslog+tls")
+	case t.CAFile+t.CertFile != "" && u.Scheme != "https" && u.Scheme != "syslog+tls":
+		return nil, errors.New("logs-forward-ca-file and logs-forward-cert-file are for https and syslog+tls")
 	}
-	secure := &tls.Config{MinVersion: tls.VersionTLS12}
-	if t.CAFile != "" {
-		pem, err := userfile.Read(t.CAFile)
-		if err != nil {
-			return nil, fmt.Errorf("logs-forward-ca-file: %w", err)
-		}
-		if secure.RootCAs = x509.NewCertPool(); !secure.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("logs-forward-ca-file %s: it has no certificate", t.CAFile)
-		}
+	secure, err := t.makeTLSConfig()
+	if err != nil {
+		return nil, err
 	}
 	switch u.Scheme {
 	case "http", "https":
@@ -124,7 +119,9 @@ type Config struct {
 	Store  *store.Store
 	// SendsEvents reports whether this peer forwards events now, which all full peers have.
 	SendsEvents func() bool
-	Log         *slog.Logger
+	// Health is told how forwarding goes; may be nil.
+	Health *Health
+	Log    *slog.Logger
 }
 
 // Forwarder sends the lines of one store.
@@ -145,6 +142,7 @@ type Forwarder struct {
 // Open takes note of where forwarding goes on: after the last line that was sent, or, the first
 // time, with the next that is recorded.
 func Open(c Config) *Forwarder {
+	c.Health = cmp.Or(c.Health, new(Health))
 	f := &Forwarder{cfg: c}
 	var err error
 	if f.cursor, err = strconv.ParseUint(c.Store.Mark(c.Self, cursorMark), 10, 64); err != nil {
@@ -179,6 +177,7 @@ func (f *Forwarder) Run(ctx context.Context) {
 		case err == nil && failure != nil:
 			f.cfg.Log.InfoContext(ctx, "logs are forwarded again")
 		}
+		f.cfg.Health.noteAttempt(err, time.Now())
 		f.reportRejected(ctx)
 		if failure = err; err != nil {
 			asked, _ := errors.AsType[throttling](err)
@@ -215,6 +214,10 @@ func (f *Forwarder) sendPage(ctx context.Context) (more bool, err error) {
 		if f.page, err = f.cfg.Store.ReadFrom(f.cursor, math.MaxInt64); err != nil {
 			return false, err
 		}
+		if f.page.Missing > 0 {
+			f.cfg.Log.WarnContext(ctx, "lines have left the store before they were forwarded", "lines", f.page.Missing)
+			f.cfg.Health.countDropped(reasonExpired, f.page.Missing, time.Now())
+		}
 		f.unsent = splitLines(f.page.Lines, f.cfg.SendsEvents())
 	}
 	for len(f.unsent) > 0 {
@@ -242,6 +245,7 @@ func (f *Forwarder) sendPart(ctx context.Context) error {
 		return nil
 	case isRejected:
 		f.rejected.lines, f.rejected.reason = f.rejected.lines+r.lines, r.reason
+		f.cfg.Health.countDropped(reasonRejected, r.lines, time.Now())
 	case err != nil:
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/pem"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	logspb "go.opentelemetry.io/proto/otlp/logs/v1"
 	"google.golang.org/protobuf/proto"
@@ -44,6 +46,13 @@ func writeFile(t *testing.T, content []byte) string {
 func writeCA(t *testing.T, s *httptest.Server) string {
 	t.Helper()
 	return writeFile(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
+}
+
+func writeKey(t *testing.T, s *httptest.Server) string {
+	t.Helper()
+	key, err := x509.MarshalPKCS8PrivateKey(s.TLS.Certificates[0].PrivateKey)
+	must(t, err)
+	return writeFile(t, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
 }
 
 // start forwards the line "hello\xff", but not one from before, nor an event. It returns a function
@@ -105,6 +114,69 @@ func TestSyslogGoesOnAfterTheReceiverHasClosed(t *testing.T) {
 	}
 }
 
+// Under TLS 1.3 a client has finished its handshake before the server refuses it, and its write succeeds.
+func TestSyslogLosesNoLineToAReceiverThatRefusesIt(t *testing.T) {
+	lender := httptest.NewTLSServer(nil)
+	lender.Close()
+	strict := &tls.Config{Certificates: lender.TLS.Certificates, ClientAuth: tls.RequireAnyClientCert}
+	for name, row := range map[string]struct {
+		scheme string
+		refuse func(net.Conn)
+	}{
+		"it wants a certificate": {"tls", func(c net.Conn) { _ = tls.Server(c, strict).Handshake() }},
+		"it has no backend":      {"tcp", func(net.Conn) {}},
+		"it speaks HTTP": {"tcp", func(c net.Conn) {
+			_, _ = c.Read(make([]byte, 1000))
+			_, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n")
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+			must(t, err)
+			defer l.Close()
+			must(t, l.SetDeadline(time.Now().Add(20*time.Second)))
+			target := forward.Target{URL: "syslog+" + row.scheme + "://" + l.Addr().String()}
+			if row.scheme == "tls" {
+				target.CAFile = writeCA(t, lender)
+			}
+			begin := time.Now()
+			start(t, target)
+			conn, err := l.Accept()
+			must(t, err)
+			row.refuse(conn)
+			if must(t, conn.Close()); time.Since(begin) > 400*time.Millisecond {
+				t.Skip("this machine is too busy to refuse in time")
+			}
+			conn, err = l.Accept()
+			must(t, err)
+			defer conn.Close()
+			if row.scheme == "tls" {
+				conn = tls.Server(conn, lender.TLS)
+			}
+			if got, err := bufio.NewReader(conn).ReadString('\xff'); !strings.HasSuffix(got, header+"hello\xff") {
+				t.Errorf("got %q, %v", got, err)
+			}
+		})
+	}
+}
+
+func TestSyslogShowsAClientCertificate(t *testing.T) {
+	t.Parallel()
+	lender := httptest.NewTLSServer(nil)
+	lender.Close()
+	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: lender.TLS.Certificates, ClientAuth: tls.RequireAnyClientCert})
+	must(t, err)
+	defer l.Close()
+	start(t, forward.Target{URL: "syslog+tls://" + l.Addr().String(), CAFile: writeCA(t, lender), CertFile: writeCA(t, lender), KeyFile: writeKey(t, lender)})
+	conn, err := l.Accept()
+	must(t, err)
+	defer conn.Close()
+	if got, err := bufio.NewReader(conn).ReadString('\xff'); !strings.HasSuffix(got, header+"hello\xff") {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
 func TestSyslogByUDP(t *testing.T) {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	must(t, err)
@@ -131,7 +203,7 @@ func TestOTLPGetsLaterWhatItCouldNotTake(t *testing.T) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}))
 	t.Cleanup(receiver.Close)
-	start(t, forward.Target{URL: receiver.URL, CAFile: writeCA(t, receiver), HeadersFile: writeFile(t, []byte("\ufeffAuthorization: Bearer x\r\n"))})
+	start(t, forward.Target{URL: receiver.URL, CAFile: writeCA(t, receiver), HeadersFile: writeFile(t, []byte("\ufeff# of the collector\r\n  Authorization: Bearer x\r\n"))})
 	var data logspb.LogsData
 	must(t, proto.Unmarshal(<-bodies, &data))
 	var got []string
@@ -156,8 +228,12 @@ func TestATargetThatCannotWorkIsRefusedWithoutShowingSecrets(t *testing.T) {
 		{URL: "ftp://collector"},
 		{URL: "https://me:secret@collector"},
 		{URL: "https://collector", HeadersFile: writeFile(t, []byte("Bearer secret"))},
+		{URL: "https://collector", HeadersFile: writeFile(t, []byte(`"Authorization": "secret"`))},
 		{URL: "https://collector", CAFile: writeFile(t, nil)},
 		{URL: "syslog+tcp://collector", CAFile: "ca.pem"},
+		{URL: "syslog+tcp://collector", CertFile: "cert.pem"},
+		{URL: "syslog+tls://collector", KeyFile: "key.pem"},
+		{URL: "syslog+tls://collector", CertFile: writeFile(t, []byte("secret"))},
 		{CAFile: "ca.pem"},
 	} {
 		if err := target.Check(); err == nil || strings.Contains(err.Error(), "secret") {

@@ -16,6 +16,7 @@ import (
 	commonpb "go.opentelemetry.io/proto/otlp/common/v1"
 	logspb "go.opentelemetry.io/proto/otlp/logs/v1"
 	resourcepb "go.opentelemetry.io/proto/otlp/resource/v1"
+	"golang.org/x/net/http/httpguts"
 	"google.golang.org/protobuf/proto"
 
 	"skein.dev/skein/internal/userfile"
@@ -49,11 +50,14 @@ func readHeaders(path string) (http.Header, error) {
 		return nil, fmt.Errorf("logs-forward-headers-file: %w", err)
 	}
 	for i, line := range strings.Split(string(text), "\n") {
-		if name, value, ok := strings.Cut(line, ":"); ok && name != "" && !strings.Contains(name, " ") {
-			headers.Add(name, strings.TrimSpace(value))
-		} else if strings.TrimSpace(line) != "" {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		name, value, ok := strings.Cut(line, ":")
+		if !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
 			return nil, fmt.Errorf("logs-forward-headers-file %s, line %d: want Name: value", path, i+1) // not the line: it is a secret
 		}
+		headers.Add(name, strings.TrimSpace(value))
 	}
 	return headers, nil
 }

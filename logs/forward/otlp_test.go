@@ -130,3 +130,15 @@ func TestOTLPLosesOnlyTheLineThatIsTooLarge(t *testing.T) {
 		t.Errorf("took %q, and the log: %s", got, log)
 	}
 }
+
+func TestOTLPDoesNotTakeAWebPageForAReceipt(t *testing.T) {
+	seconds, log := forwardBacklog(t, []string{"a"}, func(w http.ResponseWriter, request int, _ []string) {
+		if request == 1 {
+			w.Header().Set("Content-Type", "text/html; charset=utf-8")
+			_, _ = io.WriteString(w, "<html>Sign in")
+		}
+	})
+	if len(seconds) != 2 || !strings.Contains(log, "web page") {
+		t.Errorf("%d requests, and the log: %s", len(seconds), log)
+	}
+}

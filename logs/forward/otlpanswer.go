@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -14,6 +15,9 @@ import (
 // OTLP's specification. Unlike that it has a wrong token or path tried again: somebody will mend it.
 func judgeAnswer(resp *http.Response, body []byte, lines int, now time.Time) error {
 	isProtobuf := strings.HasPrefix(resp.Header.Get("Content-Type"), "application/x-protobuf")
+	if resp.StatusCode/100 == 2 && len(body) > 0 && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {
+		return errors.New("otlp: the answer is a web page, such as a login form: check the URL and the headers")
+	}
 	if resp.StatusCode/100 == 2 {
 		partial, _ := findField(body, 1) // ExportLogsServiceResponse.partial_success
 		_, rejected := findField(partial, 1)

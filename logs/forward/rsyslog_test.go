@@ -2,9 +2,7 @@ package forward_test
 
 import (
 	"bufio"
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"fmt"
 	"net/http/httptest"
 	"os"
@@ -38,13 +36,11 @@ func startRsyslog(t *testing.T, scheme string) (forward.Target, *bufio.Reader) {
 	}
 	lender := httptest.NewTLSServer(nil)
 	lender.Close()
-	key, err := x509.MarshalPKCS8PrivateKey(lender.TLS.Certificates[0].PrivateKey)
-	must(t, err)
 	target, driver, portFile := forward.Target{}, "", filepath.Join(t.TempDir(), "port")
 	if scheme == "tls" {
 		target.CAFile, driver = writeCA(t, lender), `streamDriver.name="gtls" streamDriver.mode="1" streamDriver.authMode="anon"`
 	}
-	config := fmt.Appendf(nil, rsyslogConfig, writeCA(t, lender), writeFile(t, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})), driver, portFile)
+	config := fmt.Appendf(nil, rsyslogConfig, writeCA(t, lender), writeKey(t, lender), driver, portFile)
 	cmd := exec.CommandContext(t.Context(), program, "-n", "-iNONE", "-f", writeFile(t, config))
 	cmd.Stderr = t.Output()
 	out, err := cmd.StdoutPipe()

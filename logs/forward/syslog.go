@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/url"
 	"os"
@@ -16,8 +17,13 @@ import (
 	"skein.dev/skein/logs/record"
 )
 
-// maxDatagram bounds a message by UDP: the default of rsyslog.
-const maxDatagram = 8 << 10
+const (
+	// maxDatagram bounds a message by UDP: the default of rsyslog.
+	maxDatagram = 8 << 10
+	// glance is enough to see what has arrived; refusalWithin is how long a receiver may take to refuse a new connection.
+	glance        = 5 * time.Millisecond
+	refusalWithin = 500 * time.Millisecond
+)
 
 // syslogSender sends messages of RFC 5424: by TCP and TLS each after its length (RFC 6587, RFC 5425),
 // by UDP each in a datagram (RFC 5426).
@@ -41,23 +47,49 @@ func newSyslogSender(u *url.URL, secure *tls.Config, host member.Name) *syslogSe
 }
 
 func (s *syslogSender) sendLines(ctx context.Context, lines []record.Line) error {
-	if s.conn != nil && !isOpen(s.conn) {
+	if s.conn != nil && awaitClose(s.conn, glance) != nil {
 		s.closeConnections()
 	}
+	var err error
 	if s.conn == nil {
-		conn, err := s.dial(ctx, s.network, s.address)
-		if err != nil {
-			return fmt.Errorf("syslog: %w", err)
-		}
-		s.conn = conn
+		err = s.connectAndWrite(ctx, lines)
+	} else {
+		defer closeAtEnd(ctx, s.conn)()
+		err = s.writeLines(lines)
 	}
-	conn := s.conn
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // ends a write that hangs
-	if err := s.writeLines(lines); err != nil {
+	if err != nil {
 		s.closeConnections()
 		return fmt.Errorf("syslog: %w", err)
 	}
 	return nil
+}
+
+// connectAndWrite gives the receiver time to hang up before and after the first lines. One that wants
+// another certificate, or speaks another protocol, would else seem to take all lines for ever.
+func (s *syslogSender) connectAndWrite(ctx context.Context, lines []record.Line) error {
+	begin := time.Now()
+	conn, err := s.dial(ctx, s.network, s.address)
+	if err != nil {
+		return err
+	}
+	s.conn = conn
+	defer closeAtEnd(ctx, conn)()
+	wait := refusalWithin + min(time.Since(begin), time.Second) // the dial has taken a round trip or more
+	if err := awaitClose(conn, wait); err != nil {
+		return fmt.Errorf("the receiver has closed the connection at once: %w", err)
+	}
+	if err := s.writeLines(lines); err != nil {
+		return err
+	}
+	if err := awaitClose(conn, wait); err != nil && !errors.Is(err, io.EOF) { // at EOF it has read them
+		return fmt.Errorf("the receiver has refused the first lines: %w", err)
+	}
+	return nil
+}
+
+// closeAtEnd ends a write that hangs when ctx ends, until stop is called.
+func closeAtEnd(ctx context.Context, conn net.Conn) (stop func() bool) {
+	return context.AfterFunc(ctx, func() { _ = conn.Close() })
 }
 
 func (s *syslogSender) writeLines(lines []record.Line) error {
@@ -77,12 +109,18 @@ func (s *syslogSender) writeLines(lines []record.Line) error {
 	return err
 }
 
-// isOpen reports whether the receiver has kept the connection. Syslog has no acknowledgement, and
-// the first write to a closed connection succeeds.
-func isOpen(conn net.Conn) bool {
-	_ = conn.SetReadDeadline(time.Now().Add(5 * time.Millisecond)) // fails only if the read does
-	_, err := conn.Read(make([]byte, 1))
-	return err == nil || errors.Is(err, os.ErrDeadlineExceeded)
+// awaitClose returns nil if the receiver keeps the connection for so long, and io.EOF if it closes
+// it in order. Syslog has no acknowledgement, and the first write to a closed connection succeeds.
+func awaitClose(conn net.Conn, within time.Duration) error {
+	_ = conn.SetReadDeadline(time.Now().Add(within)) // fails only if the read does
+	answer, err := io.Copy(io.Discard, conn)
+	switch {
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return nil
+	case answer > 0:
+		return errors.New("it answers, which syslog does not: check the port and the scheme")
+	}
+	return cmp.Or(err, io.EOF)
 }
 
 func (s *syslogSender) closeConnections() {

@@ -17,6 +17,8 @@ type Page struct {
 	Lines *record.Batch
 	Next  uint64 // the cursor of what follows
 	More  bool   // that is there already
+	// Missing counts the lines up to Next that are no longer there. Only those of this run are known.
+	Missing int
 }
 
 // span is what a block has of this machine's sequence numbers.
@@ -48,7 +50,12 @@ func (s *Store) ReadFrom(cursor uint64, maxBacklog int64) (Page, error) {
 		cursor = s.firstSeq
 	}
 	page := Page{Lines: &record.Batch{}, Next: nextSeq}
+	countFrom, found := max(cursor, s.firstSeq), uint64(0) // from there on the numbers have no gaps
+	countMissing := func(next uint64) int { return int(next - min(next, countFrom+found)) }
 	add := func(l record.Line) {
+		if l.Seq >= countFrom {
+			found++
+		}
 		if l.Seq >= cursor {
 			l.Seq = 0
 			page.Lines.Add(l)
@@ -64,7 +71,7 @@ func (s *Store) ReadFrom(cursor uint64, maxBacklog int64) (Page, error) {
 				return Page{}, err
 			}
 			if endsHead := i+1 == len(spans) || spans[i+1].endSeq != sp.endSeq; endsHead && page.Lines.Size() >= pageBytes {
-				return Page{Lines: page.Lines, Next: sp.endSeq, More: true}, nil
+				return Page{Lines: page.Lines, Next: sp.endSeq, More: true, Missing: countMissing(sp.endSeq)}, nil
 			}
 		}
 	}
@@ -73,6 +80,7 @@ func (s *Store) ReadFrom(cursor uint64, maxBacklog int64) (Page, error) {
 			add(l)
 		}
 	}
+	page.Missing = countMissing(nextSeq)
 	return page, nil
 }
 
