@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/klauspost/compress/zstd"
+	"github.com/ulikunitz/xz"
 
 	"skein.dev/skein/api/hint"
 )
@@ -41,7 +42,11 @@ func unpackArchive(r io.Reader) (io.Reader, error) {
 	case strings.HasPrefix(head, "BZh") && strings.HasSuffix(head, "1AY&SY"):
 		return bzip2.NewReader(in), nil
 	case strings.HasPrefix(head, "\xfd7zXZ\x00"):
-		return nil, hint.Add(errors.New("it is compressed with xz, which is not unpacked here"), "`xz -dc FILE | skein image import -`")
+		plain, err := xz.NewReader(in)
+		if err != nil {
+			return nil, fmt.Errorf("unpack xz: %w", err)
+		}
+		return plain, nil
 	case strings.HasPrefix(head, "PK\x03\x04"):
 		return nil, hint.Add(errors.New("it is a zip file"), "unzip it, and import the tar file in it")
 	case strings.HasPrefix(head, "\xff\xfe"):

@@ -57,13 +57,16 @@ func TestImageArchivesAreUnpacked(t *testing.T) {
 		_ = w.Close()
 		return b.String()
 	}
+	const byXZ = "\xfd\x37\x7a\x58\x5a\x00\x00\x04\xe6\xd6\xb4\x46\x02\x00\x21\x01\x16\x00\x00\x00\x74\x2f\xe5\xa3\x01\x00\x02\x74\x61\x72" +
+		"\x00\x00\x4b\x67\xbb\x31\xe4\x40\x7d\x09\x00\x01\x1b\x03\x0b\x2f\xb9\x10\x1f\xb6\xf3\x7d\x01\x00\x00\x00\x00\x04\x59\x5a"
 	gzipped := pack(func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) })
 	for archive, want := range map[string]string{
 		"tar":   "tar\n",
 		gzipped: "tar\n",
 		pack(func(w io.Writer) io.WriteCloser { z, _ := zstd.NewWriter(w); return z }): "tar\n",
 		gzipped[:len(gzipped)-9]: "cut off or damaged",
-		"\xfd7zXZ\x00":           "compressed with xz",
+		byXZ:                     "tar\n",
+		byXZ[:len(byXZ)-9]:       "cut off or damaged",
 	} {
 		var out strings.Builder
 		c := Config{Streams: genericiooptions.IOStreams{In: strings.NewReader(archive), Out: &out, ErrOut: &out}}
