@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -130,7 +131,7 @@ const (
 // kubeconfig in use has become worthless over it.
 func (c Config) waitForRotation(ctx context.Context, step string) (*rotation.Status, error) {
 	const goesOn = "the mesh goes on by itself: `skein ca status` shows how far it is"
-	last, since, good := &rotation.Status{}, time.Now(), time.Now()
+	last, since, good, said := &rotation.Status{}, time.Now(), time.Now(), time.Now()
 	for {
 		c.target.reloadKubeconfig() // the peer writes its own anew
 		s, err := c.askRotation(ctx, "GET", "")
@@ -139,6 +140,10 @@ func (c Config) waitForRotation(ctx context.Context, step string) (*rotation.Sta
 		}
 		if err == nil && s.Step != last.Step {
 			last, since = s, time.Now()
+		}
+		if err == nil && time.Since(said) >= progressEvery {
+			c.stepPrinter()(fmt.Sprintf("%s; waiting for %s", s, cmp.Or(strings.Join(s.Behind, ", "), "the next step")))
+			said = time.Now()
 		}
 		if !isWorthless(err) {
 			good = time.Now()

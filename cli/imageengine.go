@@ -64,8 +64,11 @@ func newImageList(c Config) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			images, err := e.List(cmd.Context())
-			if err != nil {
+			var images []engine.Image
+			if err := c.showWait(cmd.Context(), "list images", func(ctx context.Context) (err error) {
+				images, err = e.List(ctx)
+				return err
+			}); err != nil {
 				return err
 			}
 			return out.writeResult(c.Streams.Out, images, func(w io.Writer) { writeImages(w, images) })
@@ -101,9 +104,7 @@ func newImagePull(c Config) *cobra.Command {
 			}
 			for _, name := range args {
 				_, _ = fmt.Fprintf(c.Streams.ErrOut, "pulling %s\n", name)
-				id, err := e.Pull(cmd.Context(), name, func(p engine.Progress) {
-					_, _ = fmt.Fprintf(c.Streams.ErrOut, "  %s of %s\n", units.HumanSize(float64(p.Have)), units.HumanSize(float64(p.Total)))
-				})
+				id, err := c.pullImage(cmd.Context(), e, name)
 				if err != nil {
 					return hintPull(err)
 				}
@@ -114,6 +115,23 @@ func newImagePull(c Config) *cobra.Command {
 	}
 	at.addFlag(cmd.Flags())
 	return cmd
+}
+
+// pullImage returns the image's ID.
+func (c Config) pullImage(ctx context.Context, e *engine.Engine, name string) (id string, _ error) {
+	var m meter
+	if !e.Embedded() {
+		m.grace = time.Hour // it may not tell how far it is
+	}
+	err := c.followMeter(ctx, "pull "+name, &m, func(ctx context.Context) (err error) {
+		id, err = e.Pull(ctx, name, func(p engine.Progress) {
+			if m.bytes.Swap(p.Have) != p.Have {
+				_, _ = fmt.Fprintf(c.Streams.ErrOut, "  %s of %s\n", units.HumanSize(float64(p.Have)), units.HumanSize(float64(p.Total)))
+			}
+		})
+		return err
+	})
+	return id, err
 }
 
 func hintPull(err error) error {
@@ -135,7 +153,11 @@ func newImageRemove(c Config) *cobra.Command {
 				return err
 			}
 			for _, name := range args {
-				removed, err := e.Remove(cmd.Context(), name)
+				var removed engine.Image
+				err := c.showWait(cmd.Context(), "remove "+name, func(ctx context.Context) (err error) {
+					removed, err = e.Remove(ctx, name)
+					return err
+				})
 				switch {
 				case errors.Is(err, engine.ErrNoImage):
 					return hint.Add(err, "`skein image list` shows those that this machine has, with their full names")

@@ -34,7 +34,11 @@ func (c Config) importThrough(ctx context.Context, cfg *rest.Config, images io.R
 	if err != nil {
 		return nil, fmt.Errorf("make client: %w", err)
 	}
-	nodes, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
+	var nodes *corev1.NodeList
+	err = c.showWait(ctx, "list the nodes", func(ctx context.Context) (err error) {
+		nodes, err = client.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
+		return err
+	})
 	if told := c.target.explainError(err); told != err { //nolint:errorlint // is it the same one?
 		return nil, told
 	}

@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"context"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"filippo.io/age"
 	"github.com/klauspost/compress/zstd"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/client-go/rest"
 )
 
 func TestATokenIsFoundInWhatWasPasted(t *testing.T) {
@@ -99,6 +101,24 @@ func TestAWaitShowsProgressAndEndsOnlyWhenItStalls(t *testing.T) {
 		}
 		if !strings.Contains(out.String(), "send: 60kB so far\nsend: waiting for 10s\n") {
 			t.Errorf("it printed %.200s", &out)
+		}
+	})
+}
+
+func TestARequestThatIsNeverAnsweredShowsThatAndEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out strings.Builder
+		cfg := Config{Streams: genericiooptions.IOStreams{ErrOut: &out}}.addWaits(&rest.Config{}, "undo")
+		client := http.Client{Transport: cfg.WrapTransport(roundTripper(func(r *http.Request) (*http.Response, error) {
+			<-r.Context().Done()
+			return nil, r.Context().Err()
+		}))}
+		resp, err := client.Get("http://127.0.0.1:9/api")
+		if err == nil {
+			_ = resp.Body.Close()
+		}
+		if err == nil || !strings.Contains(err.Error(), "nothing has happened for 5m") || !strings.HasPrefix(out.String(), "undo: waiting for 10s\n") {
+			t.Errorf("got %v after %.100q", err, &out)
 		}
 	})
 }

@@ -99,7 +99,7 @@ func (c Config) printOwnKubeconfig(ctx context.Context, cfg *rest.Config, user u
 // printUserKubeconfig has the mesh sign a certificate for the user. The key is made
 // here and is written only to stdout.
 func (c Config) printUserKubeconfig(ctx context.Context, cfg *rest.Config, user userAccess) error {
-	client, err := kubernetes.NewForConfig(cfg)
+	client, err := kubernetes.NewForConfig(c.addWaits(cfg, "ask for a certificate"))
 	if err != nil {
 		return fmt.Errorf("make client: %w", err)
 	}

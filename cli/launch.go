@@ -106,7 +106,7 @@ func (l *launch) run(ctx context.Context) error {
 		return guardEnded(l.peer, err)
 	case <-ctx.Done():
 		l.printStep("stopping; the containers go on")
-		return stopPeer(context.WithoutCancel(ctx), l.peer, false)
+		return l.stopPeer(context.WithoutCancel(ctx), l.peer, false)
 	}
 }
 
@@ -188,12 +188,16 @@ func (c Config) stopAll(ctx context.Context, cfg daemon.Config, now bool) error 
 			return err
 		}
 	}
-	return stopPeer(ctx, cfg, true)
+	return c.stopPeer(ctx, cfg, true)
 }
 
 // stopPeer stops guard and daemon, and with all set kills containerd and the
 // containers too. A peer that does not run is stopped.
-func stopPeer(ctx context.Context, cfg daemon.Config, all bool) error {
+func (c Config) stopPeer(ctx context.Context, cfg daemon.Config, all bool) error {
+	return c.showWait(ctx, "stop "+cfg.Name, func(ctx context.Context) error { return stopGuard(ctx, cfg, all) })
+}
+
+func stopGuard(ctx context.Context, cfg daemon.Config, all bool) error {
 	if !all {
 		return guard.Stop(ctx, cfg.StateDir, guard.StopDaemon)
 	}

@@ -66,7 +66,7 @@ func (c Config) stopOwnPeer(ctx context.Context, cfg daemon.Config, all, now boo
 	if all {
 		state, err = "so have its containers", c.stopAll(ctx, cfg, now)
 	} else {
-		err = stopPeer(ctx, cfg, false)
+		err = c.stopPeer(ctx, cfg, false)
 	}
 	if err != nil {
 		return err

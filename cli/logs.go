@@ -100,6 +100,13 @@ func (s *logSearch) searchLogs(c Config, cmd *cobra.Command, args []string) erro
 	if err := s.writeResult(c, cmd.Flags(), result); err != nil {
 		return err
 	}
+	if len(result.Lines) == 0 && s.out.format == "" {
+		where := ""
+		if params["namespace"] != "" {
+			where = " in the namespace " + params["namespace"] + "; -A searches all"
+		}
+		c.stepPrinter()("no line matches" + where)
+	}
 	if len(result.Missing) > 0 {
 		_, _ = fmt.Fprintf(c.Streams.ErrOut, "warning: no full answer from %s: lines of the last minute, and those without a copy, may be missing\n",
 			escapeControls(strings.Join(result.Missing, ", ")))

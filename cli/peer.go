@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"k8s.io/klog/v2" //nolint:depguard // to silence it
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/setting"
@@ -42,6 +44,9 @@ func (p *peerFlags) addFlags(fs *pflag.FlagSet) {
 // readFile sets the flags that the configuration file names and the command
 // line does not.
 func (p *peerFlags) readFile(fs *pflag.FlagSet) error {
+	if !fs.Changed("v") { // upstream's readers of files log what our warnings say better
+		klog.SetSlogLogger(slog.New(slog.DiscardHandler))
+	}
 	if p.file == "" {
 		return nil
 	}
@@ -151,7 +156,7 @@ func newJoin(c Config) *cobra.Command {
 				return err
 			}
 			in := daemon.Invitation{Address: args[0], Token: token, Say: func(line string) { _, _ = fmt.Fprintln(c.Streams.ErrOut, "warning: "+escapeText(line)) }}
-			if err := daemon.Join(cmd.Context(), p.config, in, time.Now()); err != nil {
+			if err := c.showWait(cmd.Context(), "join "+args[0], func(ctx context.Context) error { return daemon.Join(ctx, p.config, in, time.Now()) }); err != nil {
 				return err
 			}
 			joined, err := daemon.FindPeer(p.config.DataDir) // with what the mesh says

@@ -67,7 +67,7 @@ func (c Config) changeClass(ctx context.Context, cfg daemon.Config, token string
 		return err
 	}
 	say(fmt.Sprintf("%s stops for a moment; its containers run on", cfg.Name))
-	if err = stopPeer(ctx, cfg, false); err == nil {
+	if err = c.stopPeer(ctx, cfg, false); err == nil {
 		err = change.Run(ctx, time.Now())
 	}
 	if err = errors.Join(err, change.Close()); err != nil {

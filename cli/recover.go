@@ -50,7 +50,7 @@ func newRecover(c Config) *cobra.Command {
 
 func (c Config) recoverMesh(ctx context.Context, cfg daemon.Config, plan *daemon.Recovery) error {
 	c.stepPrinter()("stopping " + cfg.Name + "; its containers run on")
-	if err := stopPeer(ctx, cfg, false); err != nil {
+	if err := c.stopPeer(ctx, cfg, false); err != nil {
 		return err
 	}
 	if err := daemon.RequestRecovery(cfg); err != nil {
@@ -82,7 +82,7 @@ func (c Config) joinSibling(ctx context.Context, cfg daemon.Config, name string,
 			"what was written only to its present cluster is lost, and pods that the other does not know end", cfg.Name, name), "add --yes to do it")
 	}
 	c.stepPrinter()("stopping " + cfg.Name + "; its containers run on")
-	if err := stopPeer(ctx, cfg, false); err != nil {
+	if err := c.stopPeer(ctx, cfg, false); err != nil {
 		return err
 	}
 	if err := sibling.Join(ctx); err != nil {

@@ -24,7 +24,7 @@ func newRemove(c Config) *cobra.Command {
 			}
 			ctx, stop := untilHangup(cmd.Context())
 			defer stop()
-			if err := daemon.Remove(ctx, cfg, args[0], force, c.stepPrinter()); err != nil {
+			if err := daemon.Remove(ctx, c.addWaits(cfg, "remove "+args[0]), args[0], force, c.stepPrinter()); err != nil {
 				return c.target.explainError(err)
 			}
 			return nil

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -147,12 +148,19 @@ func loadEnvironment() error {
 			return fmt.Errorf("read %s: %w", environmentFile, err)
 		}
 	}
-	for line := range strings.Lines(string(text)) {
-		if name, value, ok := strings.Cut(strings.TrimSpace(line), "="); ok && !strings.HasPrefix(name, "#") {
-			err = errors.Join(err, os.Setenv(strings.TrimPrefix(name, "export "), strings.Trim(value, `"'`)))
-		}
+	for _, v := range parseEnvironment(string(text)) {
+		err = errors.Join(err, os.Setenv(v[0], v[1]))
 	}
 	return err
+}
+
+// parseEnvironment returns names and values. Quotes, spaces around = and a comment after the value are left out.
+func parseEnvironment(text string) (all [][2]string) {
+	assignment := regexp.MustCompile(`(?m)^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*=(?:[ \t]*"(.*?)"|[ \t]*'(.*?)'|(.*?))(?:[ \t]+#.*|[ \t]*)$`)
+	for _, m := range assignment.FindAllStringSubmatch(text, -1) {
+		all = append(all, [2]string{m[1], m[2] + m[3] + strings.TrimSpace(m[4])})
+	}
+	return all
 }
 
 // startService has systemd stand for a peer that a human has started, if the unit is enabled: it is

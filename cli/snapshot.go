@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -121,6 +122,9 @@ func newSnapshotSave(c Config) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if (backup.Target{Location: args[0]}).Shared() {
+				return hint.Add(fmt.Errorf("%s: save writes only files", args[0]), "`skein snapshot schedule --to s3://BUCKET/PREFIX` makes backups in a bucket, the first at once")
+			}
 			if err := checkReplaceable(args[0], &key); err != nil {
 				return hint.Add(err, "name a new file, or - for the standard output")
 			}
@@ -193,7 +197,17 @@ func (c Config) readSealed(ctx context.Context, path, endpoint string) (io.Reade
 	if err != nil {
 		return nil, err
 	}
-	return place.Open(ctx, path[end+1:])
+	var sealed bytes.Buffer // it is smaller than the state, which its readers hold in memory
+	err = c.showProgress(ctx, "fetch "+path, func(ctx context.Context, moved io.Writer) error {
+		r, err := place.Open(ctx, path[end+1:])
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		_, err = sealed.ReadFrom(io.TeeReader(r, moved))
+		return err
+	})
+	return &sealed, err
 }
 
 // snapshotInfo describes a backup, for `skein snapshot show`; its JSON form is a promise.

@@ -83,14 +83,18 @@ func (c Config) fetchState(ctx context.Context) (*daemon.BackupState, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, w := io.Pipe()
-	defer r.Close() // ends the goroutine
-	go func() { _ = w.CloseWithError(daemon.FetchBackup(ctx, cfg, w)) }()
-	b, state, err := daemon.ReadBackup(r)
-	if err != nil {
-		return nil, err
-	}
-	return b.ReadState(ctx, state)
+	var now *daemon.BackupState
+	err = c.showProgress(ctx, "fetch the cluster's state", func(fetching context.Context, moved io.Writer) error {
+		r, w := io.Pipe()
+		defer r.Close() // ends the goroutine
+		go func() { _ = w.CloseWithError(daemon.FetchBackup(fetching, cfg, io.MultiWriter(w, moved))) }()
+		b, state, err := daemon.ReadBackup(r)
+		if err == nil {
+			now, err = b.ReadState(ctx, state)
+		}
+		return err
+	})
+	return now, err
 }
 
 func printDifferences(w io.Writer, all []daemon.Difference) {

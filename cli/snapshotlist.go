@@ -36,7 +36,7 @@ func newSnapshotList(c Config) *cobra.Command {
 			list := c.listMeshBackups
 			if len(args) == 1 {
 				at.Location = args[0]
-				list = func(ctx context.Context) ([]keptBackup, error) { return listBackupsAt(ctx, at) }
+				list = func(ctx context.Context) ([]keptBackup, error) { return c.listBackupsAt(ctx, at) }
 			}
 			all, err := list(cmd.Context())
 			if err != nil {
@@ -50,7 +50,7 @@ func newSnapshotList(c Config) *cobra.Command {
 	return cmd
 }
 
-func listBackupsAt(ctx context.Context, at backup.Target) ([]keptBackup, error) {
+func (c Config) listBackupsAt(ctx context.Context, at backup.Target) ([]keptBackup, error) {
 	if !at.Shared() {
 		dir, err := filepath.Abs(at.Location)
 		if err != nil {
@@ -65,8 +65,11 @@ func listBackupsAt(ctx context.Context, at backup.Target) ([]keptBackup, error) 
 	if err != nil {
 		return nil, err
 	}
-	all, err := place.List(ctx)
-	if err != nil {
+	var all []backup.Kept
+	if err := c.showWait(ctx, "list "+at.Location, func(ctx context.Context) (err error) {
+		all, err = place.List(ctx)
+		return err
+	}); err != nil {
 		return nil, err
 	}
 	backup.SortNewestFirst(all)

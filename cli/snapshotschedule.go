@@ -112,7 +112,22 @@ func (c Config) applySchedule(ctx context.Context, f *scheduleFlags, change bool
 		_, err := fmt.Fprintln(c.Streams.ErrOut, c.spellCommands("the mesh makes no backups by itself; `skein snapshot schedule --help` says how it does"))
 		return err
 	}
-	return f.out.writeResult(c.Streams.Out, st, func(w io.Writer) { printSchedule(w, st) })
+	if err := f.out.writeResult(c.Streams.Out, st, func(w io.Writer) { printSchedule(w, st) }); err != nil || !change {
+		return err
+	}
+	return c.judgeFirstBackup(st)
+}
+
+// judgeFirstBackup fails if the first backup of a new schedule has: setting it has only listed the place.
+func (c Config) judgeFirstBackup(st backup.State) error {
+	switch {
+	case !st.Newest().IsZero():
+	case st.Problem != "":
+		return hint.Add(fmt.Errorf("the schedule is set, but no backup was made: %s", st.Problem), "the mesh tries again; `skein snapshot schedule` shows how it goes")
+	default:
+		c.stepPrinter()("the first backup is not done yet: `skein snapshot schedule` shows how it goes")
+	}
+	return nil
 }
 
 // changeSchedule returns the schedule that the flags make of the present one, which may be nil.

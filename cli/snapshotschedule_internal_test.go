@@ -27,3 +27,10 @@ func TestAnotherBucketIsInTheSameStoreUnlessOneIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestANewScheduleWhoseFirstBackupFailsIsAnError(t *testing.T) {
+	failed := backup.State{Results: []backup.Result{{Peer: "p1", Error: "Access Denied"}}, Problem: "p1: Access Denied"}
+	if err := (Config{}).judgeFirstBackup(failed); err == nil {
+		t.Error("it passes")
+	}
+}

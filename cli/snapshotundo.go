@@ -129,7 +129,7 @@ func (c Config) findUndoTarget(argument string) (*undoTarget, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg = rest.CopyConfig(cfg)
+	cfg = c.addWaits(cfg, "undo")
 	cfg.QPS, cfg.WarningHandler = -1, rest.NoWarnings{} // it asks for all kinds, deprecated ones too
 	client, err := dynamic.NewForConfig(cfg)
 	if err != nil {
