@@ -30,6 +30,9 @@ func (l *Lab) Down(ctx context.Context) error {
 		if err := endStrays(ctx, l.cfg.Dir); err != nil {
 			return err
 		}
+		if err := detachVolumes(l.cfg.Dir); err != nil {
+			return err
+		}
 		if err := unpinAll(l.cfg.Dir); err != nil {
 			return err
 		}
