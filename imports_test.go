@@ -53,6 +53,30 @@ var allowed = map[string][]string{
 	"examples": {},
 }
 
+// layers are the packages that daemon is made of, the lowest first. Each may import those of the rows
+// before its own, and the services that daemon may. Nobody else but daemon imports them.
+var layers = [][]string{
+	{"internal/host/parts", "internal/host/heap", "internal/host/hostaddr", "internal/host/cgroups"},
+	{"internal/host/ingressproc"},
+}
+
+// findLayer returns the row of layers that has the package, -1 if none has.
+func findLayer(path string) int {
+	return slices.IndexFunc(layers, func(row []string) bool { return slices.Contains(row, strings.TrimPrefix(path, module)) })
+}
+
+// mayImport reports whether the tables allow an import.
+func mayImport(path, imported string) bool {
+	from, to := top(path), top(imported)
+	switch upper, lower := findLayer(path), findLayer(imported); {
+	case lower >= 0:
+		return from == "daemon" || upper > lower
+	case upper >= 0:
+		from = "daemon"
+	}
+	return to == "" || to == top(path) || slices.Contains(allowed[from], to)
+}
+
 // pure packages decide; what reads or changes the world is their caller's.
 var pure = map[string]bool{
 	"api/dra": true, "api/fencing": true, "api/fencing/rule": true, "gossip/view": true, "ingress/gateway": true, "ingress/route": true, "kubelet/admission": true, "kubelet/allocation": true, "kubelet/hostport": true, "kubelet/lifecycle": true,
@@ -72,8 +96,11 @@ func TestPackagesImportOnlyWhatTheTableAllows(t *testing.T) {
 		if _, ok := allowed[from]; !ok {
 			t.Errorf("%s: top-level folder %q is not in the table", p.ImportPath, from)
 		}
+		if strings.HasPrefix(rel, "internal/mesh/") && findLayer(rel) < 0 {
+			t.Errorf("%s is in no row of layers", p.ImportPath)
+		}
 		for _, imp := range p.Imports {
-			if to := top(imp); to != "" && to != from && !slices.Contains(allowed[from], to) {
+			if !mayImport(p.ImportPath, imp) {
 				t.Errorf("%s must not import %s", p.ImportPath, imp)
 			}
 			if pure[rel] && slices.Contains(impure, imp) {

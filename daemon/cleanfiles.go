@@ -14,6 +14,7 @@ import (
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/kubelet/volume"
 	"skein.dev/skein/localdisk"
 )
@@ -59,7 +60,7 @@ func isOwnState(dir, name string) bool {
 		name = whole
 	}
 	return dir == DefaultConfig().StateDir || slices.Contains([]string{
-		GuardFile, failuresFile, namesFile, incarnationFile, leaveLock,
+		GuardFile, parts.FailuresFile, namesFile, incarnationFile, leaveLock,
 		"guard.sock", "guard.lock", "guard-processes.json", "halt.sock", "pulse.sock", "watchdog.sock", "watchdog.json", "lease-peers.json", "bpf",
 		"c.sock", "c.sock.ttrpc", "containerd.toml", "containerd", "handlers.unread", "agents", "runc", "s", "tmp",
 	}, name)

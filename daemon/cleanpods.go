@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -12,6 +11,8 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/guard"
+	"skein.dev/skein/internal/host/cgroups"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/kubelet/shutdown"
 )
 
@@ -31,7 +32,7 @@ func StopPods(ctx context.Context, c Config, say func(string)) error {
 	if err == nil {
 		pods, err = containers.ListPods(ctx)
 	}
-	if err != nil && ctx.Err() == nil && hasProcesses(filepath.Join(c.CgroupParent, "kubepods")) {
+	if err != nil && ctx.Err() == nil && cgroups.HasProcesses(filepath.Join(c.CgroupParent, "kubepods")) {
 		say(fmt.Sprintf("warning: the containers are killed without their grace period: %v", err))
 	}
 	if len(pods) == 0 {
@@ -57,7 +58,7 @@ func StopPods(ctx context.Context, c Config, say func(string)) error {
 			"they go on stopping: `skein stop --all --now` kills them, `skein stop` and `skein start` start them again")
 	}
 	if unstopped != nil {
-		say("warning: not all containers have stopped in order: " + firstLine(unstopped))
+		say("warning: not all containers have stopped in order: " + parts.FirstLine(unstopped))
 	}
 	return err
 }
@@ -86,13 +87,4 @@ func joinSome(names []string) string {
 		return strings.Join(names, ", ")
 	}
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-}
-
-// hasProcesses reports whether anything is known to run in a cgroup or below.
-func hasProcesses(cgroup string) bool {
-	trees, _ := cgroupTrees(cgroup)
-	return slices.ContainsFunc(trees, func(tree string) bool {
-		pids, _, _ := readTree(tree)
-		return len(pids) > 0
-	})
 }

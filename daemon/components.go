@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/role"
-	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/controllers"
 )
 
@@ -85,20 +83,6 @@ func keepRecord(ctx context.Context, c Config, name string, peers peerClient) er
 		return fmt.Errorf("write own record: %w", err)
 	}
 	return nil
-}
-
-// retryUntilDone calls f until it succeeds or ctx ends.
-func (n *node) retryUntilDone(ctx context.Context, what string, f func(context.Context) error) {
-	for {
-		err := f(ctx)
-		if err == nil {
-			return
-		}
-		n.log.DebugContext(ctx, "failed, trying again", "what", what, "err", err)
-		if sleep.For(ctx, 200*time.Millisecond) != nil {
-			return
-		}
-	}
 }
 
 // rolesOf returns the roles that the peer on record declines.

@@ -15,6 +15,8 @@ import (
 
 	"skein.dev/skein/api/fencing"
 	"skein.dev/skein/cloud"
+	"skein.dev/skein/internal/host/hostaddr"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/kubelet/pressure"
 	"skein.dev/skein/link"
 	"skein.dev/skein/network"
@@ -246,7 +248,7 @@ func (c *Config) Complete() error {
 		return err
 	}
 	if len(c.Addresses) == 0 {
-		addrs, err := findAddresses()
+		addrs, err := hostaddr.Find()
 		if err != nil {
 			return err
 		}
@@ -273,7 +275,7 @@ func (c *Config) Complete() error {
 	if c.PodMaxPIDs < -1 {
 		return fmt.Errorf("pod-max-pids %d: must be a number of processes, 0 or -1", c.PodMaxPIDs)
 	}
-	if _, err := logLevel(c.LogLevel); err != nil {
+	if _, err := parts.ParseLevel(c.LogLevel); err != nil {
 		return err
 	}
 	if err := c.API.checkFlags(); err != nil {

@@ -22,6 +22,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/raftstore"
 )
 
@@ -193,17 +194,17 @@ func (r *record) chooseAddresses(c *Config) error {
 	if !c.foundAddresses {
 		return nil
 	}
-	machine, err := machineAddresses()
+	machine, err := hostaddr.List()
 	if err != nil {
 		return err
 	}
-	if c.Addresses, err = findAddresses(seedAddresses(r.Seeds)...); err != nil {
+	if c.Addresses, err = hostaddr.Find(hostaddr.OfPeers(r.Seeds)...); err != nil {
 		return err
 	}
 	if slices.Equal(r.Addresses, c.Addresses) {
 		return nil
 	}
-	if len(r.Addresses) > 0 && !hasMoved(r.Addresses, c.Addresses, machine) {
+	if len(r.Addresses) > 0 && !hostaddr.HasMoved(r.Addresses, c.Addresses, machine) {
 		c.Addresses = r.Addresses
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/guard"
+	"skein.dev/skein/internal/host/cgroups"
 	"skein.dev/skein/kubelet/cri"
 )
 
@@ -54,11 +55,8 @@ func (c *Config) checkEngineChange(before Config) error {
 	if err != nil || is.Endpoint() == was.Endpoint() {
 		return err
 	}
-	trees, err := cgroupTrees(path.Join(c.CgroupParent, "kubepods"))
-	for _, tree := range trees {
-		if pids, _, _ := readTree(tree); len(pids) > 0 {
-			return hint.Add(fmt.Errorf("runtime-endpoint: pods still run in %s", cmp.Or(before.RuntimeEndpoint, "the embedded containerd")), "say `skein stop --all` first")
-		}
+	if cgroups.HasProcesses(path.Join(c.CgroupParent, "kubepods")) {
+		return hint.Add(fmt.Errorf("runtime-endpoint: pods still run in %s", cmp.Or(before.RuntimeEndpoint, "the embedded containerd")), "say `skein stop --all` first")
 	}
-	return err
+	return nil
 }

@@ -18,6 +18,8 @@ import (
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/ingress"
 	"skein.dev/skein/internal/host/firewall"
+	"skein.dev/skein/internal/host/hostaddr"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/network"
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/proxy"
@@ -95,7 +97,7 @@ func (f *hostFirewall) run(ctx context.Context) error {
 			case <-ctx.Done():
 				return
 			case <-f.reported:
-				f.node.retryUntilDone(ctx, "write the firewall's condition", f.writeCondition)
+				parts.Retry(ctx, f.node.log, "write the firewall's condition", f.writeCondition)
 			}
 		}
 	})
@@ -117,7 +119,7 @@ func (f *hostFirewall) writeCondition(ctx context.Context) error {
 	switch {
 	case s.Err != nil:
 		want.Reason = status.FirewallNotConfigured
-		want.Message = strings.Join(append([]string{"Skein cannot configure the firewall: " + firstLine(s.Err)}, hint.Of(s.Err)...), "; ")
+		want.Message = strings.Join(append([]string{"Skein cannot configure the firewall: " + parts.FirstLine(s.Err)}, hint.Of(s.Err)...), "; ")
 	case !s.Firewall.Found():
 		want.Status, want.Reason, want.Message = corev1.ConditionFalse, "NoFirewall", "no firewall drops packets by default"
 	case !n.ManageFirewall:
@@ -234,7 +236,7 @@ func explainRemoteFirewall(ctx context.Context, err error, to netip.AddrPort) er
 		return nil
 	}
 	f := firewall.Find(ctx)
-	own, known := sourceTo(to.Addr())
+	own, known := hostaddr.SourceTo(to.Addr())
 	if !known || !f.FiltersInput || own == to.Addr() {
 		return hint.Append(err, "`skein check` there prints the command that opens it")
 	}

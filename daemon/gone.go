@@ -20,6 +20,8 @@ import (
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/cgroups"
+	"skein.dev/skein/internal/host/parts"
 )
 
 // goneFile in the data directory says that its peer is no member of the mesh
@@ -87,10 +89,10 @@ func CheckMember(dataDir string, name member.Name) error {
 
 // explainGone returns the error with which a peer that left, or was removed, does not start.
 func (f *Farewell) explainGone(name member.Name) error {
-	return &configError{hint.Add(
+	return parts.Fatal(hint.Add(
 		fmt.Errorf("peer %s %s", name, f),
 		"`skein join` removes what is left of it here and lets the machine in anew; `skein reset --yes` only removes it",
-	)}
+	))
 }
 
 // errRemoved ends a daemon whose peer the mesh has removed, errForgotten one whose peer
@@ -157,16 +159,16 @@ func (n *node) endRemovedPeer(ctx context.Context) error {
 	f := &Farewell{Since: time.Now(), Removed: true}
 	if !n.APIOnly() {
 		left := hasLeftByItself(n.DataDir)
-		n.failures.reporterFor("membership")(fmt.Errorf("%w, so it stops its pods", errRemoved)) // for who has started it
+		n.failures.ReporterFor("membership")(fmt.Errorf("%w, so it stops its pods", errRemoved)) // for who has started it
 		if err := stopRemovedPods(ctx, n.Config); err != nil {
 			n.log.DebugContext(ctx, "not all containers have stopped in order", "err", err)
 		}
 		if left && ctx.Err() != nil { // `skein leave` has stopped the daemon, and goes on with them
 			return (&Farewell{Since: f.Since}).explainGone(n.record.Name)
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endWithin)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), parts.EndWithin)
 		defer cancel()
-		if err := endCgroups(ctx, filepath.Join(n.CgroupParent, "kubepods")); err != nil {
+		if err := cgroups.Kill(ctx, filepath.Join(n.CgroupParent, "kubepods")); err != nil {
 			return fmt.Errorf("end the pods of a peer that was removed: %w", err)
 		}
 	}

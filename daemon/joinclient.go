@@ -20,6 +20,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/link"
 	"skein.dev/skein/network"
 	"skein.dev/skein/raftstore/fsm"
@@ -58,7 +59,7 @@ func Join(ctx context.Context, c Config, in Invitation, now time.Time) error {
 		return err
 	}
 	if c.foundAddresses { // on a machine with several networks peers must be in one
-		if c.Addresses, err = findAddresses(at.Addr()); err != nil {
+		if c.Addresses, err = hostaddr.Find(at.Addr()); err != nil {
 			return err
 		}
 	}
@@ -190,7 +191,7 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 			"`skein promote` makes it a full peer all the same; `skein setting change %s` moves the limit", n, setting.FullPeers))
 		return errEnoughFull
 	}
-	own, err := machineAddresses()
+	own, err := hostaddr.List()
 	if err != nil {
 		return err
 	}
@@ -211,7 +212,7 @@ func (j *joiner) checkNetwork(check identity.JoinCheck) error {
 	if !j.foundAddresses || j.APIOnly() || check.Settings["overlay"] == string(network.OverlayWireGuard) {
 		return nil
 	}
-	return checkSameNetwork(j.at.Addr(), j.Addresses[0], check.Peers)
+	return hostaddr.CheckSameNetwork(j.at.Addr(), j.Addresses[0], check.Peers)
 }
 
 // explainJoinError adds what to do if the peer that was asked is not trusted.

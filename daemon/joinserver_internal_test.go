@@ -330,3 +330,37 @@ func TestADataDirectoryThatWasOpenToAllIsMadePrivate(t *testing.T) {
 	}
 	check("started")
 }
+
+func TestJoinTakesAddressesAsPeopleWriteThem(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"node1": "node1:6443", "node1:7443": "node1:7443", "https://node1:6443": "node1:6443", "https://node1/": "node1:6443",
+		"198.19.7.1": "198.19.7.1:6443", "2001:db8::1": "[2001:db8::1]:6443", "[2001:db8::1]": "[2001:db8::1]:6443", "https://[2001:db8::1]:7443": "[2001:db8::1]:7443",
+		"": "", "http://node1": "", "node1:api": "", "root@node1": "", "node1/path": "",
+	} {
+		if got, err := parseJoinAddress(text); got != want || (err == nil) != (want != "") {
+			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func TestAnAddressThatAPeerHasIsRefused(t *testing.T) {
+	s := newJoinServer(t)
+	req := joinAs(t, "second")
+	known := []v1alpha1.Peer{*newPeer("first", v1alpha1.PeerSpec{ServerID: "1", Addresses: formatAll(req.Addresses), Port: 6443})}
+	if err := s.checkAddresses(req, known); err == nil || err.Error() != "address "+req.Addresses[0].String()+": the peer first has it already" {
+		t.Errorf("got %v", err)
+	}
+	req.Port = 7443
+	if err := s.checkAddresses(req, known); err == nil {
+		t.Error("two peers with pods may share an address")
+	}
+	req.APIOnly = true
+	if err := s.checkAddresses(req, known); err != nil {
+		t.Errorf("an API server beside a peer: %v", err)
+	}
+	known[0].Spec.Leaving, req.APIOnly = true, false
+	if err := s.checkAddresses(req, known); err != nil {
+		t.Errorf("the address of a peer that leaves: %v", err)
+	}
+}

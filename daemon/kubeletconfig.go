@@ -19,6 +19,7 @@ import (
 	"skein.dev/skein/apiserver/defaulting"
 	"skein.dev/skein/apiserver/kinds"
 	"skein.dev/skein/apiserver/validation"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/credentials"
@@ -150,7 +151,7 @@ func (n *node) loadKubeletSettings(ctx context.Context) (configfile.Settings, er
 	if err != nil {
 		before, lastErr := n.readKubeletConfig(last, "")
 		if lastErr != nil {
-			return k.settings, &configError{err}
+			return k.settings, parts.Fatal(err)
 		}
 		n.log.ErrorContext(ctx, "the kubelet's configuration is not read, that of the last start holds", "err", err)
 		return before.settings, nil

@@ -28,6 +28,9 @@ import (
 	"skein.dev/skein/dnsaddon"
 	"skein.dev/skein/engine"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/internal/host/hostaddr"
+	"skein.dev/skein/internal/host/ingressproc"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/host/podprobe"
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/link"
@@ -50,9 +53,9 @@ type node struct {
 	record   *record    // identity, cluster-wide settings and last known peers, as on disk
 	version  string
 	log      *slog.Logger
-	troubles *troubles  // parts that keep failing, as conditions of the Node
-	failures *failures  // parts that fail now, for `skein start`
-	sockets  []*os.File // of the cluster DNS, from the guard; may be none
+	troubles *troubles       // parts that keep failing, as conditions of the Node
+	failures *parts.Failures // parts that fail now, for `skein start`
+	sockets  []*os.File      // of the cluster DNS, from the guard; may be none
 
 	clients         *link.Clients                   // counts connections over all ports of the API and the node API
 	feed            *network.Feed                   // the peers' addresses and pod ranges, for the pod network
@@ -311,7 +314,7 @@ func (n *node) runProvisioner(ctx context.Context) error {
 	if n.apiReady(ctx) != nil {
 		return nil //nolint:nilerr // ctx has ended
 	}
-	n.retryUntilDone(ctx, "create the storage class of local volumes", n.provision.EnsureClass) // without a quorum it waits
+	parts.Retry(ctx, n.log, "create the storage class of local volumes", n.provision.EnsureClass) // without a quorum it waits
 	return n.provision.Run(ctx)
 }
 
@@ -340,4 +343,26 @@ func runAfter(ctx context.Context, within time.Duration, ready, run func(context
 	case <-time.After(within):
 	}
 	return run(ctx)
+}
+
+// listSeedAddresses returns the addresses at which the other peers were last dialed.
+func (n *node) listSeedAddresses() []netip.Addr {
+	n.recordMu.Lock()
+	seeds := n.record.Seeds
+	n.recordMu.Unlock()
+	return hostaddr.OfPeers(seeds)
+}
+
+// followAddresses ends the daemon when the machine has moved. Addresses that a flag has set only change with it.
+func (n *node) followAddresses(ctx context.Context) error {
+	if !n.foundAddresses {
+		<-ctx.Done()
+		return nil
+	}
+	return hostaddr.Follow(ctx, hostaddr.Config{Own: n.Addresses, Pods: n.ClusterCIDRs, Others: n.listSeedAddresses, Log: n.log})
+}
+
+// prepareDataPlanes returns the function that runs the ingress's data plane in a process of its own.
+func (n *node) prepareDataPlanes(ctx context.Context) func(context.Context, *os.File) error {
+	return ingressproc.Prepare(ctx, ingressproc.Config{Cgroup: n.CgroupParent + "/ingress", LogLevel: n.LogLevel, Log: n.log})
 }

@@ -13,6 +13,7 @@ import (
 	"skein.dev/skein/api/duplex"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/host/parts"
 )
 
 // apiForwarder passes the connections of a worker's own port on to the API server of a full
@@ -38,7 +39,7 @@ const dialHomeWithin = 5 * time.Second
 func openForwarder(ctx context.Context, port int) (net.Listener, error) {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", net.JoinHostPort("", strconv.Itoa(port)))
 	if err != nil {
-		return nil, &configError{hint.Add(fmt.Errorf("listen on port %d: %w", port, err), "stop what uses it")}
+		return nil, parts.Fatal(hint.Add(fmt.Errorf("listen on port %d: %w", port, err), "stop what uses it"))
 	}
 	return l, nil
 }

@@ -42,6 +42,8 @@ import (
 	"skein.dev/skein/gossip"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/internal/host/hostaddr"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/storequota"
 	"skein.dev/skein/link"
 	"skein.dev/skein/logs/loki"
@@ -62,7 +64,7 @@ const selfUser = "system:apiserver"
 //	Run → find out whether the mesh still has this peer (gone.go)
 //	 ├ removed: end its pods, never start again
 //	 ├ forgotten, or its data are lost: become a new server of the store (readmit.go, rejoin.go)
-//	 └ recorded: makeParts → RunParts in the order of startorder.go → parts end in reverse → close
+//	 └ recorded: makeParts → parts.Run in the order of startorder.go → parts end in reverse → close
 //
 // A component gets only what it needs, in the Config of its package. None knows the
 // others: they meet in the replicated store, the API and the views of api/member.
@@ -168,7 +170,7 @@ func (p *peer) openPort(ctx context.Context) error {
 		},
 	})
 	if errors.Is(err, link.ErrPortInUse) {
-		return &configError{hint.Add(err, "stop what uses it")}
+		return parts.Fatal(hint.Add(err, "stop what uses it"))
 	}
 	if err != nil {
 		return err
@@ -190,7 +192,7 @@ func (p *peer) newLinks() (*peerDialer, error) {
 }
 
 // openStore opens the replica. From here on the peer takes part in consensus, though it
-// serves no requests before RunParts.
+// serves no requests before parts.Run.
 func (p *peer) openStore(context.Context) error {
 	l, err := p.newLinks()
 	if err != nil {
@@ -231,7 +233,7 @@ func (p *peer) makeGossip(context.Context) error {
 		},
 		Keys: p.keyring.Load().GossipKeys(), Mesh: p.keyring.Load().Cluster.ID + "/" + p.keyring.Load().Cluster.Incarnation,
 		Packets: p.packets, Streams: p.port.Listener(link.Gossip), Dialer: l, Prober: l,
-		Records: seedMembers(p.record.Seeds), Seeds: p.Seeds, Near: p.broadcastAddresses, Log: p.log.With("component", "gossip"),
+		Records: seedMembers(p.record.Seeds), Seeds: p.Seeds, Near: func() []net.Addr { return hostaddr.ListBroadcasts(p.Addresses, p.Port) }, Log: p.log.With("component", "gossip"),
 	})
 	p.membership.pool = p.pool
 	return err
@@ -442,8 +444,8 @@ func (p *peer) makeControllers(ctx context.Context) error {
 func (p *peer) assignedAt(f role.Fence) uint64 { return uint64(p.store.AssignedAt(f.Role)) }
 
 // newRoleRunner returns what runs work while this peer holds the role.
-func (p *peer) newRoleRunner(name role.Name, work func(context.Context, role.Fence, func()) error) *roleRunner {
-	return &roleRunner{role: name, self: p.record.Name, store: p.store, work: work, log: p.log.With("component", "roles")}
+func (p *peer) newRoleRunner(name role.Name, work func(context.Context, role.Fence, func()) error) *parts.RoleRunner {
+	return &parts.RoleRunner{Role: name, Self: p.record.Name, Store: p.store, Work: work, Log: p.log.With("component", "roles")}
 }
 
 // addressesByName returns the first address of each peer on record, by name.

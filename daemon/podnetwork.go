@@ -15,6 +15,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/link/presence"
 	"skein.dev/skein/network"
 )
@@ -30,7 +31,7 @@ func (n *node) makeNetwork() (err error) {
 	}
 	if c.Overlay == network.OverlayWireGuard {
 		if c.WireGuardKey, err = network.EnsureWireGuardKey(filepath.Join(n.DataDir, wireGuardKeyFile)); err != nil {
-			return &configError{err}
+			return parts.Fatal(err)
 		}
 		n.uplink.change(func(u *presence.Uplink) { u.WireGuardKey = c.WireGuardKey.String() })
 	}

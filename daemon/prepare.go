@@ -23,6 +23,7 @@ import (
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/noproxy"
 )
 
@@ -176,7 +177,7 @@ func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
 			return nil, err
 		}
 	}
-	_ = os.Remove(filepath.Join(c.StateDir, failuresFile)) // of an earlier daemon; there may be none
+	_ = os.Remove(filepath.Join(c.StateDir, parts.FailuresFile)) // of an earlier daemon; there may be none
 	e, err := newEngine(c, exe, nil)
 	if err != nil {
 		return nil, err

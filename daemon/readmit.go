@@ -19,6 +19,7 @@ import (
 	"skein.dev/skein/api/peerid"
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/parts"
 )
 
 // readmitPath serves peers that are not on record, or were left out of a recovery, behind
@@ -178,10 +179,10 @@ func (p *peer) askReadmission(ctx context.Context) error {
 			return nil
 		}
 		if final, ok := errors.AsType[*refusal](err); ok && final.code == http.StatusConflict {
-			return &configError{hint.Add(
+			return parts.Fatal(hint.Add(
 				fmt.Errorf("peer %s joined in writes that the mesh has lost, and cannot come back by itself: %w", p.record.Name, err),
 				"its containers run on; `skein reset --yes` ends them, then `skein join` lets the machine in anew",
-			)}
+			))
 		}
 		errs = append(errs, fmt.Errorf("ask %s: %w", other.Name, err))
 	}

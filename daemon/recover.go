@@ -14,6 +14,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/raftstore"
 )
 
@@ -155,7 +156,7 @@ func carryOutRecovery(c Config, r *record, keyring *identity.Keyring) error {
 		return fmt.Errorf("read how the mesh is to be recovered: %w", err)
 	}
 	if _, err := raftstore.Recover(raftstore.Config{Dir: filepath.Join(c.DataDir, raftDir), ServerID: r.ServerID, Name: r.Name}, next.Incarnation); err != nil {
-		return &configError{errors.Join(fmt.Errorf("recover the mesh from this peer: nothing was changed: %w", err), atomicfile.Remove(path))}
+		return parts.Fatal(errors.Join(fmt.Errorf("recover the mesh from this peer: nothing was changed: %w", err), atomicfile.Remove(path)))
 	}
 	if err := c.keyringDir().SetCluster(next); err != nil {
 		return err

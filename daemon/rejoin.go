@@ -18,6 +18,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/noproxy"
 	"skein.dev/skein/raftstore"
 )
@@ -143,7 +144,7 @@ func (p *peer) acceptLoss(dir string, lost error) error {
 		}
 		remedy += "; `touch " + accept + "` before `skein start` goes on without the newest writes; a peer that joined in them comes back by itself"
 	}
-	return &configError{hint.Add(fmt.Errorf("this peer alone decides for the cluster: %w", lost), remedy)}
+	return parts.Fatal(hint.Add(fmt.Errorf("this peer alone decides for the cluster: %w", lost), remedy))
 }
 
 // adviseWithoutData says what is left to do when the only voter's data are lost for good.
@@ -163,8 +164,7 @@ func (p *peer) replaceServer(ctx context.Context, id member.ServerID) error {
 		if err == nil {
 			err = recordServer(ctx, peers, string(p.record.Name), id)
 		}
-		var final *configError
-		if err == nil || errors.As(err, &final) {
+		if err == nil || parts.IsFatal(err) {
 			return err
 		}
 		errs = append(errs, fmt.Errorf("ask %s: %w", other.Name, err))
@@ -175,9 +175,9 @@ func (p *peer) replaceServer(ctx context.Context, id member.ServerID) error {
 func recordServer(ctx context.Context, peers peerClient, name string, id member.ServerID) error {
 	own, err := peers.Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) || err == nil && own.Spec.Leaving {
-		return &configError{hint.Add(
+		return parts.Fatal(hint.Add(
 			fmt.Errorf("the mesh has no peer %s any more", name), "`skein reset` makes room for a new one, `skein join` lets it in",
-		)}
+		))
 	}
 	if err != nil {
 		return fmt.Errorf("read own record: %w", err)

@@ -11,6 +11,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore"
 )
@@ -18,34 +19,28 @@ import (
 // ExitCode returns the exit status for the error of [Run]. The guard does not restart a
 // daemon that ends with guard.ExitConfig, because that would fail in the same way.
 func ExitCode(err error) int {
-	var fatal *configError
 	switch {
 	case err == nil:
 		return 0
-	case errors.As(err, &fatal):
+	case parts.IsFatal(err):
 		return guard.ExitConfig
 	}
 	return 1
 }
 
-// configError is a failure that starting again does not mend.
-type configError struct{ error }
-
-func (e *configError) Unwrap() error { return e.error }
-
 // Run runs the peer whose data is in dataDir until ctx ends; its log goes to w.
 func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 	c, err := LoadConfig(dataDir)
 	if err != nil {
-		return &configError{err}
+		return parts.Fatal(err)
 	}
-	log, err := newLogger(w, c.LogLevel)
+	log, err := parts.NewLogger(w, c.LogLevel)
 	if err != nil {
-		return &configError{err}
+		return parts.Fatal(err)
 	}
 	r, err := loadRecord(c.DataDir)
 	if err != nil {
-		return &configError{err}
+		return parts.Fatal(err)
 	}
 	if err := CheckMember(c.DataDir, r.Name); err != nil {
 		return err
@@ -64,7 +59,7 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 	}
 	keyring, err := c.keyringDir().Load()
 	if err != nil {
-		return &configError{err}
+		return parts.Fatal(err)
 	}
 	if err := carryOutRecovery(c, r, keyring); err != nil {
 		return err
@@ -76,7 +71,7 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 		node:    node{Config: c, record: r, version: version, log: log, troubles: newTroubles()},
 		keyring: live, certs: certs, links: &link.Links{},
 	}
-	p.failures = newFailures(c.StateDir)
+	p.failures = parts.NewFailures(c.StateDir)
 	if err := p.writeIncarnation(keyring.Cluster.Incarnation); err != nil {
 		return err
 	}
@@ -84,7 +79,7 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 		return err
 	}
 	go p.servePulse(ctx)
-	if waitForClock(ctx, keyring.Signer(identity.Peers).Cert.NotBefore, log, p.failures.reporterFor("clock")) != nil {
+	if waitForClock(ctx, keyring.Signer(identity.Peers).Cert.NotBefore, log, p.failures.ReporterFor("clock")) != nil {
 		return nil //nolint:nilerr // ctx has ended
 	}
 	if err := certs.renewDue(ctx); err != nil {
@@ -130,7 +125,7 @@ func (p *peer) runOrRejoin(ctx context.Context) error {
 		if err == nil {
 			return errBeginsAnew
 		}
-		if _, final := errors.AsType[*configError](err); final {
+		if parts.IsFatal(err) {
 			return err
 		}
 		// Without this peer there may be no quorum to ask, and its data may be back.
@@ -141,9 +136,9 @@ func (p *peer) runOrRejoin(ctx context.Context) error {
 		return p.endRemovedPeer(ctx)
 	}
 	if errors.Is(err, raftstore.ErrOtherVersion) {
-		return &configError{hint.Add(err, "start the version of skein that ran here last; nothing was changed")}
+		return parts.Fatal(hint.Add(err, "start the version of skein that ran here last; nothing was changed"))
 	}
-	if errors.Is(err, raftstore.ErrLost) && !errors.Is(err, errEndless) && ctx.Err() == nil {
+	if errors.Is(err, raftstore.ErrLost) && !errors.Is(err, parts.ErrEndless) && ctx.Err() == nil {
 		return p.rejoinAsNewServer(ctx, err)
 	}
 	return err
@@ -155,7 +150,7 @@ func (p *peer) run(ctx context.Context) error {
 		return err
 	}
 	p.componentsMade.Store(true)
-	return RunParts(ctx, p.log, p.listParts())
+	return parts.Run(ctx, p.log, p.listParts())
 }
 
 // keepOpen releases what makeParts opened when ctx ends.

@@ -10,6 +10,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/setting"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/userfile"
 	schedconfig "skein.dev/skein/sched/config"
 )
@@ -44,7 +45,7 @@ func (p *peer) publishSchedulerFile(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	p.retryUntilDone(ctx, "publish the scheduler's configuration", func(ctx context.Context) error {
+	parts.Retry(ctx, p.log, "publish the scheduler's configuration", func(ctx context.Context) error {
 		all := p.client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
 		m, err := all.Get(ctx, setting.SchedulerConfigMap, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {

@@ -8,6 +8,8 @@ import (
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/internal/host/heap"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/link/presence"
 )
 
@@ -16,7 +18,7 @@ const statusPath = status.Path
 // listParts returns all components in start order; they stop in reverse.
 func (p *peer) listParts() []Part {
 	sans := newSANKeeper(p)
-	parts := []Part{
+	all := []Part{
 		{Name: "files", Run: p.keepOpen},                                // before all: closed when all others have ended
 		{Name: "port", Run: p.port.Run},                                 // first: the others speak through it
 		{Name: "witness", Run: p.witnesses.Run},                         // before the store, which needs its vote to hand over when it stops
@@ -43,45 +45,45 @@ func (p *peer) listParts() []Part {
 		{Name: "links", Run: p.linked.Run, Restart: true},               // the connections to linked meshes
 	}
 	if !p.APIOnly() {
-		parts = slices.Insert(parts, 1, Part{Name: "firewall", Run: p.firewall.run, Restart: true}) // before all that waits for other peers
+		all = slices.Insert(all, 1, Part{Name: "firewall", Run: p.firewall.run, Restart: true}) // before all that waits for other peers
 
-		parts = append(parts, p.nodeParts()...) // pods, and before them what they ask for at once
-		parts = append(parts, Part{Name: "suspicions", Run: p.suspicions.Run, Restart: true})
-		parts = append(parts, Part{Name: ingress.PartName, Run: p.ingress.Run, Restart: true}) // after pods: clients from outside ask them
+		all = append(all, p.nodeParts()...) // pods, and before them what they ask for at once
+		all = append(all, Part{Name: "suspicions", Run: p.suspicions.Run, Restart: true})
+		all = append(all, Part{Name: ingress.PartName, Run: p.ingress.Run, Restart: true}) // after pods: clients from outside ask them
 	}
 	if p.SchedulerConfig != "" {
-		parts = append(parts, Part{Name: "scheduler-config", Run: p.whenAuthorized(p.publishSchedulerFile), Restart: true})
+		all = append(all, Part{Name: "scheduler-config", Run: p.whenAuthorized(p.publishSchedulerFile), Restart: true})
 	}
 	if p.ManifestsDir != "" {
-		parts = append(parts, Part{Name: "manifests", Run: p.whenAuthorized(p.applyManifests), Restart: true})
+		all = append(all, Part{Name: "manifests", Run: p.whenAuthorized(p.applyManifests), Restart: true})
 	}
 	if p.sched != nil { // last: leading is given up first
-		parts = append(parts, Part{Name: "scheduler", Run: p.whenAuthorized(p.newRoleRunner(role.Scheduler, p.sched.Run).Run), Restart: true})
+		all = append(all, Part{Name: "scheduler", Run: p.whenAuthorized(p.newRoleRunner(role.Scheduler, p.sched.Run).Run), Restart: true})
 	}
 	if p.control != nil {
-		parts = append(parts, Part{Name: "controllers", Run: p.whenAuthorized(p.newRoleRunner(role.Controllers, p.control.Run).Run), Restart: true})
-		parts = append(parts, Part{Name: "importer", Run: p.whenAuthorized(p.newRoleRunner(role.Controllers, p.runImporter).Run), Restart: true})
+		all = append(all, Part{Name: "controllers", Run: p.whenAuthorized(p.newRoleRunner(role.Controllers, p.control.Run).Run), Restart: true})
+		all = append(all, Part{Name: "importer", Run: p.whenAuthorized(p.newRoleRunner(role.Controllers, p.runImporter).Run), Restart: true})
 	}
 	if p.cloud != nil {
-		parts = append(parts, Part{Name: "cloud", Run: p.whenAuthorized(p.newRoleRunner(role.Controllers, p.runCloud).Run), Restart: true})
+		all = append(all, Part{Name: "cloud", Run: p.whenAuthorized(p.newRoleRunner(role.Controllers, p.runCloud).Run), Restart: true})
 	}
-	parts = append(parts,
+	all = append(all,
 		Part{Name: "metrics", Run: p.serveRoleMetrics}, // of scheduler and controllers
 		Part{Name: "disks", Run: p.taintFailingDisks, Restart: true},
 		Part{Name: "backups", Run: p.backups.Run, Restart: true},
 		Part{Name: "guard", Run: p.keepGuard, Restart: true},      // it keeps this daemon, and is kept by it
 		Part{Name: "program", Run: p.proveProgram, Restart: true}, // a new one that is tried: keeps it if all is well
 		Part{Name: "certificates", Run: p.certs.Run, Restart: true},
-		Part{Name: "vip", Run: p.followVIP, Restart: true},                       // before the announcer: it serves the address until that is given back
-		Part{Name: "ease", Run: keepHeapSmall(p.log, p.api.Rest), Restart: true}, // after the start: what that took goes back to the system
-		Part{Name: "goodbye", Run: p.sayGoodbye},                                 // while the others can still hear it
+		Part{Name: "vip", Run: p.followVIP, Restart: true},                        // before the announcer: it serves the address until that is given back
+		Part{Name: "ease", Run: heap.KeepSmall(p.log, p.api.Rest), Restart: true}, // after the start: what that took goes back to the system
+		Part{Name: "goodbye", Run: p.sayGoodbye},                                  // while the others can still hear it
 		// After goodbye: stopping, it gives addresses back before the others take them from a peer that is gone.
 		Part{Name: "announcer", Run: p.announcer.Run, Restart: true},
 	)
-	for i := range parts {
-		parts[i].Report, parts[i].Note = p.troubles.reporterFor(parts[i].Name), p.failures.reporterFor(parts[i].Name)
+	for i := range all {
+		all[i].Report, all[i].Note = p.troubles.reporterFor(all[i].Name), p.failures.ReporterFor(all[i].Name)
 	}
-	return parts
+	return all
 }
 
 // whenAuthorized delays run until the API has the RBAC rules of its user: in a new
@@ -109,13 +111,13 @@ func (p *peer) runInformers(ctx context.Context) error {
 // its addresses and the roles that it declines may have changed since its last start.
 func (p *peer) recordSelf(ctx context.Context) error {
 	if p.record.First {
-		p.retryUntilDone(ctx, "write own record", p.tryRecordSelf)
-		p.retryUntilDone(ctx, "record the virtual address of the API", p.recordFirstVIP)
+		parts.Retry(ctx, p.log, "write own record", p.tryRecordSelf)
+		parts.Retry(ctx, p.log, "record the virtual address of the API", p.recordFirstVIP)
 	}
-	p.retryUntilDone(ctx, "keep own record", func(ctx context.Context) error {
+	parts.Retry(ctx, p.log, "keep own record", func(ctx context.Context) error {
 		return keepRecord(ctx, p.Config, string(p.record.Name), p.peers)
 	})
-	p.retryUntilDone(ctx, "note that this peer is known", func(ctx context.Context) error {
+	parts.Retry(ctx, p.log, "note that this peer is known", func(ctx context.Context) error {
 		fingerprint, err := p.ownFingerprint()
 		if err != nil {
 			return err
@@ -123,7 +125,7 @@ func (p *peer) recordSelf(ctx context.Context) error {
 		return rememberPeer(ctx, p.store, p.record.Name, fingerprint)
 	})
 	p.uplink.follow(ctx, func(u presence.Uplink) {
-		p.retryUntilDone(ctx, "record own uplink", func(ctx context.Context) error {
+		parts.Retry(ctx, p.log, "record own uplink", func(ctx context.Context) error {
 			err := recordUplink(ctx, p.peers, p.record.Name, p.record.ServerID, u)
 			if isUplinkRefused(err) {
 				p.log.ErrorContext(ctx, "other peers do not learn how to reach this one's pods", "err", err)

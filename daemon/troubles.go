@@ -16,6 +16,7 @@ import (
 
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/userfile"
 )
 
@@ -61,40 +62,34 @@ func (t *troubles) reporterFor(part string) func(error) {
 func (t *troubles) nodeConditions(now time.Time) []corev1.NodeCondition {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	parts := corev1.NodeCondition{Type: partsFailing, Status: corev1.ConditionFalse, Reason: "PartsRun", Message: "all parts of the peer run"}
+	components := corev1.NodeCondition{Type: partsFailing, Status: corev1.ConditionFalse, Reason: "PartsRun", Message: "all parts of the peer run"}
 	var words []string
 	for _, name := range slices.Sorted(maps.Keys(t.failing)) {
 		if name != unusedFiles {
-			words = append(words, name+": "+firstLine(t.failing[name]))
+			words = append(words, name+": "+parts.FirstLine(t.failing[name]))
 		}
 	}
 	if len(words) > 0 {
-		parts.Status, parts.Reason, parts.Message = corev1.ConditionTrue, "PartFails", strings.Join(words, "; ")
+		components.Status, components.Reason, components.Message = corev1.ConditionTrue, "PartFails", strings.Join(words, "; ")
 	}
 	network := corev1.NodeCondition{Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: "NetworkRuns", Message: "pods can be connected"}
 	if err := t.failing["network"]; err != nil {
-		network.Status, network.Reason, network.Message = corev1.ConditionTrue, "NetworkFails", firstLine(err)
+		network.Status, network.Reason, network.Message = corev1.ConditionTrue, "NetworkFails", parts.FirstLine(err)
 	}
 	files := corev1.NodeCondition{Type: userfile.NotUsedCondition, Status: corev1.ConditionFalse, Reason: "FilesAreUsed", Message: "all files are used"}
 	if err := t.failing[unusedFiles]; err != nil {
 		files.Status, files.Reason, files.Message = corev1.ConditionTrue, "FileNotUsed", err.Error()
 	}
-	all := []corev1.NodeCondition{parts, network, files}
+	all := []corev1.NodeCondition{components, network, files}
 	if err := t.failing["kubelet"]; err != nil { // it cannot say so itself; once it runs, it says that it does
 		all = append(all, corev1.NodeCondition{
-			Type: corev1.NodeReady, Status: corev1.ConditionFalse, Reason: "KubeletNotReady", Message: "the kubelet does not run: " + firstLine(err),
+			Type: corev1.NodeReady, Status: corev1.ConditionFalse, Reason: "KubeletNotReady", Message: "the kubelet does not run: " + parts.FirstLine(err),
 		})
 	}
 	for i := range all {
 		all[i].LastHeartbeatTime, all[i].LastTransitionTime = metav1.NewTime(now), metav1.NewTime(now)
 	}
 	return all
-}
-
-// firstLine returns the message of err without the stack that follows it after a panic.
-func firstLine(err error) string {
-	first, _, _ := strings.Cut(err.Error(), "\n")
-	return first
 }
 
 // showTroubles keeps the conditions of the peer's Node true to t. A Node that

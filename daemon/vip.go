@@ -19,6 +19,7 @@ import (
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/proxy/announce"
 )
 
@@ -50,20 +51,12 @@ func checkVIP(vip netip.Addr, ranges []netip.Prefix, machines map[string][]netip
 		if slices.Contains(addresses, vip) {
 			return fmt.Errorf("it is the address of %s", name)
 		}
-		reached = reached || findOfFamily(addresses, vip).IsValid()
+		reached = reached || hostaddr.FindOfFamily(addresses, vip).IsValid()
 	}
 	if !reached {
 		return errors.New("no peer has an address of its family")
 	}
 	return nil
-}
-
-// findOfFamily returns the first of all that is of the same family as like, the zero value if none is.
-func findOfFamily(all []netip.Addr, like netip.Addr) netip.Addr {
-	if i := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Is4() == like.Is4() }); i >= 0 {
-		return all[i]
-	}
-	return netip.Addr{}
 }
 
 // checkVIPIsFree refuses a virtual address that is somebody's. The other way round it is
@@ -179,7 +172,7 @@ func (p *peer) saveVIP(ctx context.Context, vip netip.Addr) bool {
 // does, so that none has anything to prepare when it takes the address over.
 func (p *peer) proxyVIP(vip netip.Addr) {
 	if p.proxy != nil {
-		p.proxy.SetVIP(vip, netip.AddrPortFrom(findOfFamily(p.Addresses, vip), uint16(p.Port)))
+		p.proxy.SetVIP(vip, netip.AddrPortFrom(hostaddr.FindOfFamily(p.Addresses, vip), uint16(p.Port)))
 	}
 }
 

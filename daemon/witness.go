@@ -20,6 +20,7 @@ import (
 	"skein.dev/skein/api/peerid"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore"
 )
@@ -61,12 +62,12 @@ type witness struct {
 // guard.ExitConfig as its [ExitCode].
 func RunWitness(ctx context.Context, c WitnessConfig, out io.Writer) (err error) {
 	w := &witness{dataDir: c.DataDir, tunnels: link.NewTunnels(link.Raft, link.Peer), changed: make(chan struct{}, 1)}
-	if w.log, err = newLogger(out, c.LogLevel); err != nil {
-		return &configError{err}
+	if w.log, err = parts.NewLogger(out, c.LogLevel); err != nil {
+		return parts.Fatal(err)
 	}
 	if c.Address != "" {
 		if c.Address, err = parseJoinAddress(c.Address); err != nil {
-			return &configError{err}
+			return parts.Fatal(err)
 		}
 	}
 	if w.state, err = loadWitness(c.DataDir); err != nil {
@@ -82,7 +83,7 @@ func RunWitness(ctx context.Context, c WitnessConfig, out io.Writer) (err error)
 		err = w.run(ctx)
 	}
 	if errors.Is(err, errWitnessRemoved) || errors.Is(err, errOtherToken) || errors.Is(err, raftstore.ErrLost) {
-		return &configError{hint.Add(err, "to join anew: `skein remove "+string(w.state.Name)+"` on a peer that still shows it, delete "+c.DataDir+", and use a new token")}
+		return parts.Fatal(hint.Add(err, "to join anew: `skein remove "+string(w.state.Name)+"` on a peer that still shows it, delete "+c.DataDir+", and use a new token"))
 	}
 	return err
 }
@@ -105,7 +106,7 @@ func (w *witness) run(ctx context.Context) error {
 		return err
 	}
 	w.log.InfoContext(ctx, "witness starts", "witness", w.state.Name)
-	err = RunParts(ctx, w.log, []Part{
+	err = parts.Run(ctx, w.log, []Part{
 		{Name: "tunnels", Run: w.keepTunnels}, // the store may hand over through them when it stops
 		{Name: "store", Run: s.Run},
 	})

@@ -28,6 +28,8 @@ import (
 	"skein.dev/skein/engine"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/heap"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/link"
 	"skein.dev/skein/link/presence"
@@ -58,11 +60,11 @@ type worker struct {
 func runWorker(ctx context.Context, c Config, r *record, version string, log *slog.Logger) error {
 	certs := &workerCertificates{config: c, log: log.With("component", "certificates"), wanted: make(chan string, 1)}
 	if err := certs.loadKeys(); err != nil {
-		return &configError{err}
+		return parts.Fatal(err)
 	}
 	r.Settings.overrideFlags(&c)
 	w := &worker{
-		node:  node{Config: c, record: r, version: version, log: log, troubles: newTroubles(), failures: newFailures(c.StateDir)},
+		node:  node{Config: c, record: r, version: version, log: log, troubles: newTroubles(), failures: parts.NewFailures(c.StateDir)},
 		certs: certs,
 	}
 	certs.address = w.listNodeAddresses()[0]
@@ -78,7 +80,7 @@ func runWorker(ctx context.Context, c Config, r *record, version string, log *sl
 		return err
 	}
 	go w.servePulse(ctx)
-	err = RunParts(ctx, log, w.listParts())
+	err = parts.Run(ctx, log, w.listParts())
 	if errors.Is(err, errRemoved) {
 		return w.endRemovedPeer(ctx)
 	}
@@ -129,7 +131,7 @@ func (w *worker) makeParts(ctx context.Context) error {
 
 // listParts returns all components in start order; they stop in reverse.
 func (w *worker) listParts() []Part {
-	parts := []Part{
+	all := []Part{
 		{Name: "api", Run: w.forwarder.Run},                    // first: all others ask the API through it
 		{Name: "firewall", Run: w.firewall.run, Restart: true}, // before all that waits for the full peers
 		{Name: "membership", Run: w.peers.Run},                 // which full peer that is; ends the worker when the mesh has removed it
@@ -139,18 +141,18 @@ func (w *worker) listParts() []Part {
 		{Name: "verify", Run: w.verifyPods},                    // until then no pod is ended that the informers do not show
 		{Name: "guard", Run: w.keepGuard, Restart: true},       // it keeps this daemon, and is kept by it
 	}
-	parts = append(parts, w.nodeParts()...)
-	parts = append(parts,
-		Part{Name: "monitors", Run: w.watchMonitorDefinitions},                  // whether their kinds exist
-		Part{Name: "router", Run: w.router.Run, Restart: true},                  // packets for linked meshes
-		Part{Name: "uplink", Run: w.sayUplink},                                  // for the pod networks of the others
-		Part{Name: "ease", Run: keepHeapSmall(w.log, func() {}), Restart: true}, // after the start: what that took goes back to the system
-		Part{Name: "goodbye", Run: w.sayGoodbye},                                // while the full peers can still hear it
+	all = append(all, w.nodeParts()...)
+	all = append(all,
+		Part{Name: "monitors", Run: w.watchMonitorDefinitions},                   // whether their kinds exist
+		Part{Name: "router", Run: w.router.Run, Restart: true},                   // packets for linked meshes
+		Part{Name: "uplink", Run: w.sayUplink},                                   // for the pod networks of the others
+		Part{Name: "ease", Run: heap.KeepSmall(w.log, func() {}), Restart: true}, // after the start: what that took goes back to the system
+		Part{Name: "goodbye", Run: w.sayGoodbye},                                 // while the full peers can still hear it
 	)
-	for i := range parts {
-		parts[i].Report, parts[i].Note = w.troubles.reporterFor(parts[i].Name), w.failures.reporterFor(parts[i].Name)
+	for i := range all {
+		all[i].Report, all[i].Note = w.troubles.reporterFor(all[i].Name), w.failures.ReporterFor(all[i].Name)
 	}
-	return parts
+	return all
 }
 
 // clientConfig returns the configuration of a client of the API. All act as the worker's node,

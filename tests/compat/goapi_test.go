@@ -3,6 +3,7 @@ package compat_test
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"go/ast"
 	"go/build"
 	"go/importer"
@@ -15,6 +16,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -42,7 +44,7 @@ func TestOfferedGoPackagesOnlyGrow(t *testing.T) {
 				continue
 			}
 			for _, c := range apidiff.Changes(was, is).Changes {
-				if name, _, _ := strings.Cut(c.Message, ":"); c.Compatible || hasMovedBehindAlias(was.Scope().Lookup(name), is.Scope().Lookup(name)) {
+				if c.Compatible || hasMovedBehindAlias(c, was, is) {
 					continue
 				}
 				t.Errorf("%s breaks programs written for %s: %s", name, release, c.Message)
@@ -54,15 +56,100 @@ func TestOfferedGoPackagesOnlyGrow(t *testing.T) {
 	}
 }
 
-// hasMovedBehindAlias reports whether a type without methods is now an alias of the same type in another
-// package. Programs do not notice that, but apidiff does.
-func hasMovedBehindAlias(was, is types.Object) bool {
-	if was == nil || is == nil {
+// hasMovedBehindAlias reports whether a change only says that a type is now an alias of its like in another
+// package. Programs do not notice that, but apidiff reports the type and each declaration that names it.
+func hasMovedBehindAlias(c apidiff.Change, was, is *types.Package) bool {
+	m := regexp.MustCompile(`^\(?\*?(\w+)\S*: changed from `).FindStringSubmatch(c.Message)
+	if m == nil || was.Scope().Lookup(m[1]) == nil || is.Scope().Lookup(m[1]) == nil {
 		return false
 	}
-	old, wasNamed := was.Type().(*types.Named)
-	_, isAlias := is.Type().(*types.Alias)
-	return wasNamed && isAlias && old.NumMethods() == 0 && old.Underlying().String() == is.Type().Underlying().String()
+	today := listPromises(is.Scope().Lookup(m[1]))
+	return !slices.ContainsFunc(listPromises(was.Scope().Lookup(m[1])), func(p string) bool { return !slices.Contains(today, p) })
+}
+
+// listPromises returns what programs can rely on in a declaration, a line each. It names the types of the
+// declaration's own package and of internal ones without their package.
+func listPromises(o types.Object) (lines []string) {
+	describe := func(t types.Type) string {
+		return types.TypeString(withoutNames(t), func(p *types.Package) string {
+			if p == o.Pkg() || strings.HasPrefix(p.Path(), module+"internal/") {
+				return ""
+			}
+			return p.Path()
+		})
+	}
+	if _, isType := o.(*types.TypeName); !isType {
+		return []string{fmt.Sprintf("%T %s", o, describe(o.Type()))}
+	}
+	if types.Comparable(o.Type()) {
+		lines = append(lines, "comparable")
+	}
+	if s, isStruct := o.Type().Underlying().(*types.Struct); isStruct {
+		for f := range s.Fields() {
+			if f.Exported() {
+				lines = append(lines, "field "+f.Name()+" "+describe(f.Type()))
+			}
+		}
+	} else {
+		lines = append(lines, describe(o.Type().Underlying()))
+	}
+	for receiver, t := range map[string]types.Type{"value": o.Type(), "pointer": types.NewPointer(o.Type())} {
+		for m := range types.NewMethodSet(t).Methods() {
+			if m.Obj().Exported() {
+				lines = append(lines, receiver+" method "+m.Obj().Name()+" "+describe(m.Type()))
+			}
+		}
+	}
+	return lines
+}
+
+// withoutNames returns a signature without the names of its parameters and results, and any other type as it is.
+func withoutNames(t types.Type) types.Type {
+	s, isSignature := t.(*types.Signature)
+	if !isSignature || s.TypeParams().Len() > 0 {
+		return t
+	}
+	strip := func(all *types.Tuple) *types.Tuple {
+		var bare []*types.Var
+		for v := range all.Variables() {
+			bare = append(bare, types.NewParam(token.NoPos, nil, "", v.Type()))
+		}
+		return types.NewTuple(bare...)
+	}
+	return types.NewSignatureType(nil, nil, nil, strip(s.Params()), strip(s.Results()), s.Variadic())
+}
+
+func TestATypeMayMoveBehindAnAliasButNotChange(t *testing.T) {
+	check := func(path, source string, known map[string]*types.Package) *types.Package {
+		t.Helper()
+		positions := token.NewFileSet()
+		f, err := parser.ParseFile(positions, "p.go", "package p;"+source, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p, err := (&types.Config{Importer: &sourceTree{checked: known}}).Check(module+path, positions, []*ast.File{f}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return p
+	}
+	const declared, used = "type T struct{ A int }; func (*T) M(int) {}", ";func F(*T) {}"
+	was := check("p", declared+used, nil)
+	for moved, want := range map[string]bool{
+		declared: true,
+		"type T struct{ A, B int }; func (*T) M(n int) {}":     true,
+		"type T struct{ A string }; func (*T) M(int) {}":       false,
+		"type T struct{ A int }":                               false,
+		"type T struct{ A int }; func (*T) M(string) {}":       false,
+		"type T struct{ A int; b []int }; func (*T) M(int) {}": false,
+	} {
+		inner := check("internal/p", moved, nil)
+		is := check("p", `import q "`+inner.Path()+`"; type T = q.T`+used, map[string]*types.Package{inner.Path(): inner})
+		breaks := slices.ContainsFunc(apidiff.Changes(was, is).Changes, func(c apidiff.Change) bool { return !c.Compatible && !hasMovedBehindAlias(c, was, is) })
+		if breaks == want {
+			t.Errorf("%s: passes %t, want %t", moved, !breaks, want)
+		}
+	}
 }
 
 func listOffered(t *testing.T, dir string) (names []string) {

@@ -1,4 +1,4 @@
-package daemon
+package heap
 
 import (
 	"context"
@@ -55,12 +55,12 @@ func readHeap() (allocated, alive uint64) {
 	return all[0].Value.Uint64(), all[1].Value.Uint64()
 }
 
-// keepHeapSmall keeps an idle peer small: it gives back to the system what starting
+// KeepSmall keeps an idle peer small: it gives back to the system what starting
 // took, and after each spell of work what the work took, and lets the heap
 // grow only while there is work. It costs nothing between collections. With
 // GOGC set it leaves the heap's growth alone. rest is called when work has ended, to
 // free what only work needs.
-func keepHeapSmall(log *slog.Logger, rest func()) func(context.Context) error {
+func KeepSmall(log *slog.Logger, rest func()) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if sleep.For(ctx, trimAfter) != nil {
 			return nil

@@ -1,4 +1,4 @@
-package daemon
+package hostaddr
 
 import (
 	"net/netip"
@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/network/nstest"
@@ -27,7 +26,7 @@ func TestAPeerGoesByTheAddressOnTheWayToTheOthers(t *testing.T) {
 	check := func(when string, want string, toward ...netip.Addr) {
 		t.Helper()
 		one.Do(t, func() error {
-			got, err := findAddresses(toward...)
+			got, err := Find(toward...)
 			if err != nil || !slices.Equal(got, []netip.Addr{netip.MustParseAddr(want)}) {
 				t.Errorf("%s: got %v, %v; want %s", when, got, err, want)
 			}
@@ -47,7 +46,7 @@ func TestAJoinOverAnotherNetworkThanTheClustersIsRefused(t *testing.T) {
 	joiner.Join(t, "private", "10.0.0.2/24", peer, "private", "10.0.0.1/24")
 	check := func(goesBy string) (err error) {
 		joiner.Do(t, func() error {
-			err = checkSameNetwork(netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2"), []identity.PeerAddress{{Name: "first", Address: goesBy}})
+			err = CheckSameNetwork(netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2"), []identity.PeerAddress{{Name: "first", Address: goesBy}})
 			return nil
 		})
 		return err
@@ -80,12 +79,12 @@ func TestATemporaryIPv6AddressIsNotChosen(t *testing.T) {
 	one.Route(t, "::/0", "fd00:7::1")
 	one.Do(t, func() error {
 		stable := netip.MustParseAddr("fd00:7::2")
-		for from := stable; from == stable; from, _ = sourceTo(unusedAddresses()[1]) { // the kernel tries a new address out first
+		for from := stable; from == stable; from, _ = SourceTo(unusedAddresses()[1]) { // the kernel tries a new address out first
 			if err := sleep.For(t.Context(), 10*time.Millisecond); err != nil {
 				return err
 			}
 		}
-		if got, err := findAddresses(netip.MustParseAddr("198.18.7.1")); err != nil || !slices.Contains(got, stable) {
+		if got, err := Find(netip.MustParseAddr("198.18.7.1")); err != nil || !slices.Contains(got, stable) {
 			t.Errorf("got %v, %v; want %s among them", got, err, stable)
 		}
 		return nil
@@ -109,39 +108,5 @@ func TestOnlyAddressesOfFamiliesInUseAreFollowed(t *testing.T) {
 		if got := selectUsed(c.own, c.pods, c.others); !slices.Equal(got, c.own[:c.want]) {
 			t.Errorf("%s: got %v, want %v", name, got, c.own[:c.want])
 		}
-	}
-}
-
-func TestJoinTakesAddressesAsPeopleWriteThem(t *testing.T) {
-	t.Parallel()
-	for text, want := range map[string]string{
-		"node1": "node1:6443", "node1:7443": "node1:7443", "https://node1:6443": "node1:6443", "https://node1/": "node1:6443",
-		"198.19.7.1": "198.19.7.1:6443", "2001:db8::1": "[2001:db8::1]:6443", "[2001:db8::1]": "[2001:db8::1]:6443", "https://[2001:db8::1]:7443": "[2001:db8::1]:7443",
-		"": "", "http://node1": "", "node1:api": "", "root@node1": "", "node1/path": "",
-	} {
-		if got, err := parseJoinAddress(text); got != want || (err == nil) != (want != "") {
-			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)
-		}
-	}
-}
-
-func TestAnAddressThatAPeerHasIsRefused(t *testing.T) {
-	s := newJoinServer(t)
-	req := joinAs(t, "second")
-	known := []v1alpha1.Peer{*newPeer("first", v1alpha1.PeerSpec{ServerID: "1", Addresses: formatAll(req.Addresses), Port: 6443})}
-	if err := s.checkAddresses(req, known); err == nil || err.Error() != "address "+req.Addresses[0].String()+": the peer first has it already" {
-		t.Errorf("got %v", err)
-	}
-	req.Port = 7443
-	if err := s.checkAddresses(req, known); err == nil {
-		t.Error("two peers with pods may share an address")
-	}
-	req.APIOnly = true
-	if err := s.checkAddresses(req, known); err != nil {
-		t.Errorf("an API server beside a peer: %v", err)
-	}
-	known[0].Spec.Leaving, req.APIOnly = true, false
-	if err := s.checkAddresses(req, known); err != nil {
-		t.Errorf("the address of a peer that leaves: %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package daemon
+package hostaddr
 
 import (
 	"context"
@@ -60,7 +60,7 @@ func TestAPeerMovesOnlyWhenItHasLostAnAddressAndHasAnother(t *testing.T) {
 		{rule: "one of two families went", was: addrs("192.0.2.1", "2001:db8::1"), now: addrs("192.0.2.1"), machine: addrs("192.0.2.1"), want: true},
 		{rule: "none is left: wait", was: addrs("192.0.2.1"), machine: addrs("127.0.0.1")},
 	} {
-		if got := hasMoved(c.was, c.now, c.machine); got != c.want {
+		if got := HasMoved(c.was, c.now, c.machine); got != c.want {
 			t.Errorf("%s: %v, want %v", c.rule, got, c.want)
 		}
 	}
@@ -127,7 +127,7 @@ func TestTheKernelsNewsOfAddressesAreHeard(t *testing.T) {
 	defer cancel()
 	var news <-chan struct{}
 	machine.Do(t, func() error {
-		news = (&peer{node: node{log: slog.New(slog.DiscardHandler)}}).hearAddresses(ctx)
+		news = hearAddresses(ctx, slog.New(slog.DiscardHandler))
 		lo, err := netlink.LinkByName("lo")
 		if err != nil {
 			return err

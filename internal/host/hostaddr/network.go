@@ -1,4 +1,4 @@
-package daemon
+package hostaddr
 
 import (
 	"fmt"
@@ -10,17 +10,17 @@ import (
 	"skein.dev/skein/identity"
 )
 
-// checkSameNetwork refuses a join over another network than the one that the peers use, as on servers
+// CheckSameNetwork refuses a join over another network than the one that the peers use, as on servers
 // with a public and a private one. TCP would work, but VXLAN would send this machine's address
 // out of the other interface, where providers drop it. own is the address that was found on the way to dialed.
-func checkSameNetwork(dialed, own netip.Addr, peers []identity.PeerAddress) error {
+func CheckSameNetwork(dialed, own netip.Addr, peers []identity.PeerAddress) error {
 	var err error
 	for _, p := range slices.Backward(peers) {
 		at, invalid := netip.ParseAddrPort(p.Address)
 		if invalid != nil || at.Addr().Is4() != own.Is4() {
 			continue
 		}
-		source, reached := sourceTo(at.Addr())
+		source, reached := SourceTo(at.Addr())
 		if !reached || findLinkWith(source) == findLinkWith(own) {
 			return nil
 		}

@@ -1,4 +1,4 @@
-package daemon
+package ingressproc
 
 import (
 	"bytes"
@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/exec"
 	"slices"
@@ -19,13 +20,16 @@ import (
 	"skein.dev/skein/api/osthread"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/ingress/dataplane"
+	"skein.dev/skein/internal/host/cgroups"
+	"skein.dev/skein/internal/host/heap"
+	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/link"
 	"skein.dev/skein/link/stage"
 )
 
-// DataPlaneProgram is the name under which this program is the data plane of the ingress: main then
-// calls [ServeDataPlane].
-const DataPlaneProgram = "skein-ingress"
+// Program is the name under which this program is the data plane of the ingress: main then
+// calls [Serve].
+const Program = "skein-ingress"
 
 const (
 	// dataPlaneUser is its user and its group. It is not nobody, as who many pods run: it could read
@@ -43,20 +47,25 @@ const (
 	dataPlaneEndsWithin = 3 * time.Second
 )
 
-func (p *peer) nameDataPlaneCgroup() string { return p.CgroupParent + "/ingress" }
+// Config says how a daemon runs its data planes.
+type Config struct {
+	Cgroup   string // of the data planes alone
+	LogLevel string
+	Log      *slog.Logger
+}
 
-// prepareDataPlanes kills what is left of those of earlier daemons, and returns an ingress.Config.RunDataPlane.
+// Prepare kills what is left of those of earlier daemons, and returns an ingress.Config.RunDataPlane.
 // One that was taken over can refuse to end with its daemon, and would keep the ports.
-func (p *peer) prepareDataPlanes(ctx context.Context) func(context.Context, *os.File) error {
+func Prepare(ctx context.Context, c Config) func(context.Context, *os.File) error {
 	limited, cancel := context.WithTimeout(ctx, dataPlaneEndsWithin)
 	defer cancel()
-	if err := endCgroups(limited, p.nameDataPlaneCgroup()); err != nil {
-		p.log.WarnContext(ctx, "cannot end the data plane of an earlier daemon", "err", err)
+	if err := cgroups.Kill(limited, c.Cgroup); err != nil {
+		c.Log.WarnContext(ctx, "cannot end the data plane of an earlier daemon", "err", err)
 	}
 	logged := rate.NewLimiter(logRate, logBurst)
 	return func(ctx context.Context, channel *os.File) error {
 		ended := make(chan error, 1)
-		go func() { ended <- p.runDataPlane(ctx, channel, &dataPlaneLog{to: os.Stderr, limit: logged}) }()
+		go func() { ended <- runDataPlane(ctx, c, channel, &dataPlaneLog{to: os.Stderr, limit: logged}) }()
 		select {
 		case err := <-ended:
 			return err
@@ -87,8 +96,8 @@ func (l *dataPlaneLog) Write(text []byte) (int, error) {
 		if !ends {
 			continue
 		}
-		if l.limit.AllowN(time.Now(), len(DataPlaneProgram)+len(l.line)) {
-			_, _ = fmt.Fprintf(l.to, "%s: %s\n", DataPlaneProgram, l.line) // the disk may be full
+		if l.limit.AllowN(time.Now(), len(Program)+len(l.line)) {
+			_, _ = fmt.Fprintf(l.to, "%s: %s\n", Program, l.line) // the disk may be full
 		}
 		l.line = l.line[:0]
 	}
@@ -97,9 +106,9 @@ func (l *dataPlaneLog) Write(text []byte) (int, error) {
 
 // runDataPlane runs a data plane as a process, and returns when that has ended. It is the first of a
 // namespace of PIDs, so that all ends with it that it has started.
-func (p *peer) runDataPlane(ctx context.Context, channel *os.File, logTo io.Writer) error {
+func runDataPlane(ctx context.Context, c Config, channel *os.File, logTo io.Writer) error {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe") // the file may have been replaced by another version
-	cmd.Args = []string{DataPlaneProgram, p.nameDataPlaneCgroup(), p.LogLevel}
+	cmd.Args = []string{Program, c.Cgroup, c.LogLevel}
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool { // those of proxies may have passwords
 		return !strings.HasPrefix(kv, "GO") && !strings.HasPrefix(kv, "SSL_CERT_") && !strings.HasPrefix(kv, "TZ=")
 	})
@@ -117,24 +126,24 @@ func (p *peer) runDataPlane(ctx context.Context, channel *os.File, logTo io.Writ
 			err = cmd.Start()
 		}
 		if err = errors.Join(err, channel.Close()); err != nil {
-			return fmt.Errorf("start %s: %w", DataPlaneProgram, err)
+			return fmt.Errorf("start %s: %w", Program, err)
 		}
 		return cmd.Wait()
 	})
 }
 
-// ServeDataPlane is the process that a daemon starts to take the clients of Ingresses and Gateways. It
+// Serve is the process that a daemon starts to take the clients of Ingresses and Gateways. It
 // returns when the daemon no longer needs it.
-func ServeDataPlane(ctx context.Context, args []string, logTo io.Writer) error {
+func Serve(ctx context.Context, args []string, logTo io.Writer) error {
 	if len(args) != 2 {
 		return errors.New("the daemon starts this program when it needs it")
 	}
-	log, err := newLogger(logTo, args[1])
+	log, err := parts.NewLogger(logTo, args[1])
 	if err != nil {
 		return err
 	}
 	log = log.With("component", "ingress")
-	_ = os.WriteFile("/proc/self/comm", []byte(DataPlaneProgram), 0) // for top, which would show "exe"
+	_ = os.WriteFile("/proc/self/comm", []byte(Program), 0) // for top, which would show "exe"
 	// It has inherited the daemon's score, and is to be killed long before that.
 	if err := errors.Join(guard.JoinLightCgroup(args[0]), os.WriteFile("/proc/self/oom_score_adj", []byte("0"), 0)); err != nil {
 		log.WarnContext(ctx, "the data plane competes with the daemon for CPU and memory", "err", err)
@@ -144,7 +153,7 @@ func ServeDataPlane(ctx context.Context, args []string, logTo io.Writer) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go func() { _ = keepHeapSmall(log, func() {})(ctx) }() // it does not fail
+	go func() { _ = heap.KeepSmall(log, func() {})(ctx) }() // it does not fail
 	return dataplane.Serve(ctx, os.NewFile(channelFile, "channel"), dataplane.Config{
 		Limit: link.NewClients(maxVisitors, maxVisitors).Limit, Admit: stage.New(maxVisitors).Enter, AdmitFlow: stage.New(maxFlows).Enter, Log: log,
 	})

@@ -1,4 +1,4 @@
-package daemon
+package parts
 
 import (
 	"encoding/json"
@@ -9,34 +9,34 @@ import (
 	"skein.dev/skein/api/atomicfile"
 )
 
-// failuresFile in the state directory says which parts of the peer fail now.
-const failuresFile = "failures.json"
+// FailuresFile in the state directory says which parts of the peer fail now.
+const FailuresFile = "failures.json"
 
-// failures keeps that file: `skein start` reads there why a peer does not become Ready,
+// Failures keeps that file: `skein start` reads there why a peer does not become Ready,
 // whether its API answers or not.
-type failures struct {
+type Failures struct {
 	path string
 
 	mu          sync.Mutex // guards the field below and the file
 	byComponent map[string]string
 }
 
-// newFailures begins anew: what an earlier daemon noted is over.
-func newFailures(stateDir string) *failures {
-	f := &failures{path: filepath.Join(stateDir, failuresFile), byComponent: map[string]string{}}
+// NewFailures begins anew: what an earlier daemon noted is over.
+func NewFailures(stateDir string) *Failures {
+	f := &Failures{path: filepath.Join(stateDir, FailuresFile), byComponent: map[string]string{}}
 	_ = os.Remove(f.path) // there may be none
 	return f
 }
 
-// reporterFor returns the Part.Note of one component.
-func (f *failures) reporterFor(part string) func(error) {
+// ReporterFor returns the Part.Note of one component.
+func (f *Failures) ReporterFor(part string) func(error) {
 	return func(err error) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if err == nil {
 			delete(f.byComponent, part)
 		} else {
-			f.byComponent[part] = firstLine(err)
+			f.byComponent[part] = FirstLine(err)
 		}
 		raw, err := json.Marshal(f.byComponent)
 		if err != nil {
@@ -46,9 +46,9 @@ func (f *failures) reporterFor(part string) func(error) {
 	}
 }
 
-// ReadFailures returns which parts of the peer that c describes fail now, and why.
-func ReadFailures(c Config) map[string]string {
-	raw, err := os.ReadFile(filepath.Join(c.StateDir, failuresFile))
+// ReadFailures returns which parts of the peer with that state directory fail now, and why.
+func ReadFailures(stateDir string) map[string]string {
+	raw, err := os.ReadFile(filepath.Join(stateDir, FailuresFile))
 	if err != nil {
 		return nil
 	}

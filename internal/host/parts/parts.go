@@ -1,4 +1,4 @@
-package daemon
+package parts
 
 import (
 	"context"
@@ -44,20 +44,20 @@ const (
 	wellAfter   = 10 * time.Second
 )
 
-// endWithin bounds the end of each part. The guard waits as long between SIGTERM and
+// EndWithin bounds the end of each part. The guard waits as long between SIGTERM and
 // SIGKILL.
-const endWithin = 30 * time.Second
+const EndWithin = 30 * time.Second
 
-// errEndless says that a part has not ended in time, and may never do. The
+// ErrEndless says that a part has not ended in time, and may never do. The
 // process must end now: the guard sees nothing wrong with it, and starts
 // another one only then.
-var errEndless = errors.New("it does not end")
+var ErrEndless = errors.New("it does not end")
 
-// RunParts starts parts in order, each once the one before it is ready, and
+// Run starts parts in order, each once the one before it is ready, and
 // when ctx ends or a part fails stops them one at a time in reverse order.
 // It returns the joined errors of the parts, nil after a clean stop. A part that
 // does not end is left to the end of the process.
-func RunParts(ctx context.Context, log *slog.Logger, parts []Part) error {
+func Run(ctx context.Context, log *slog.Logger, parts []Part) error {
 	type handle struct {
 		name string
 		stop context.CancelFunc
@@ -95,9 +95,9 @@ func RunParts(ctx context.Context, log *slog.Logger, parts []Part) error {
 		var err error
 		select {
 		case err = <-h.done:
-		case <-time.After(endWithin):
+		case <-time.After(EndWithin):
 			log.ErrorContext(ctx, "component does not stop, the process ends without it", "part", h.name, "stacks", allStacks())
-			err = errEndless
+			err = ErrEndless
 		}
 		if err != nil && !errors.Is(err, context.Canceled) {
 			errs = append(errs, fmt.Errorf("%s: %w", h.name, err))

@@ -1,4 +1,4 @@
-package daemon_test
+package parts_test
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"skein.dev/skein/daemon"
+	"skein.dev/skein/internal/host/parts"
 )
 
 type journal struct {
@@ -25,8 +25,8 @@ type journal struct {
 
 func (j *journal) add(s string) { j.mu.Lock(); j.lines = append(j.lines, s); j.mu.Unlock() }
 
-func (j *journal) part(name string) daemon.Part {
-	return daemon.Part{Name: name, Run: func(ctx context.Context) error {
+func (j *journal) part(name string) parts.Part {
+	return parts.Part{Name: name, Run: func(ctx context.Context) error {
 		j.add("+" + name)
 		<-ctx.Done()
 		j.add("-" + name)
@@ -37,13 +37,13 @@ func (j *journal) part(name string) daemon.Part {
 func TestPartsStopInReverseOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var j journal
-		parts := []daemon.Part{j.part("store"), j.part("api"), j.part("kubelet")}
-		for i := range parts {
-			parts[i].Ready = func(context.Context) error { synctest.Wait(); return nil }
+		all := []parts.Part{j.part("store"), j.part("api"), j.part("kubelet")}
+		for i := range all {
+			all[i].Ready = func(context.Context) error { synctest.Wait(); return nil }
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if err := daemon.RunParts(ctx, slog.New(slog.DiscardHandler), parts); err != nil {
+		if err := parts.Run(ctx, slog.New(slog.DiscardHandler), all); err != nil {
 			t.Fatal(err)
 		}
 		want := []string{"+store", "+api", "+kubelet", "-kubelet", "-api", "-store"}
@@ -57,7 +57,7 @@ func TestAFailingPartEndsThePeerAndNamesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var j journal
 		boom := errors.New("boom")
-		err := daemon.RunParts(t.Context(), slog.New(slog.DiscardHandler), []daemon.Part{
+		err := parts.Run(t.Context(), slog.New(slog.DiscardHandler), []parts.Part{
 			j.part("store"),
 			{Name: "api", Run: func(context.Context) error { return boom }},
 		})
@@ -73,7 +73,7 @@ func TestAPartThatKeepsFailingIsReportedTriedOnAndTakenBack(t *testing.T) {
 		var mu sync.Mutex // that it runs again is reported from elsewhere
 		var reports []error
 		starts := 0
-		parts := []daemon.Part{
+		all := []parts.Part{
 			j.part("store"),
 			{
 				Name: "dns", Restart: true, Report: func(err error) { mu.Lock(); reports = append(reports, err); mu.Unlock() },
@@ -89,7 +89,7 @@ func TestAPartThatKeepsFailingIsReportedTriedOnAndTakenBack(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		begin := time.Now()
-		if err := daemon.RunParts(ctx, slog.New(slog.DiscardHandler), parts); err != nil {
+		if err := parts.Run(ctx, slog.New(slog.DiscardHandler), all); err != nil {
 			t.Errorf("got %v from a part that works again", err)
 		}
 		if starts != 21 {
@@ -115,7 +115,7 @@ func TestAPartComesBackSoonAfterItsPortIsFree(t *testing.T) {
 		var notes []string
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		err := daemon.RunParts(ctx, slog.New(slog.DiscardHandler), []daemon.Part{{
+		err := parts.Run(ctx, slog.New(slog.DiscardHandler), []parts.Part{{
 			Name: "kubelet", Restart: true, Note: func(err error) { mu.Lock(); notes = append(notes, fmt.Sprint(err)); mu.Unlock() },
 			Run: func(ctx context.Context) error {
 				if time.Since(begin) < free {
@@ -143,7 +143,7 @@ func TestAPartComesBackSoonOnceThereIsAQuorum(t *testing.T) {
 		var ran time.Duration
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		err := daemon.RunParts(ctx, slog.New(slog.DiscardHandler), []daemon.Part{{
+		err := parts.Run(ctx, slog.New(slog.DiscardHandler), []parts.Part{{
 			Name: "provisioner", Restart: true,
 			Run: func(ctx context.Context) error {
 				if time.Since(begin) < back {
@@ -164,7 +164,7 @@ func TestAPartThatDoesNotEndHoldsNobodyForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var j journal
 		boom, free := errors.New("boom"), make(chan struct{})
-		err := daemon.RunParts(t.Context(), slog.New(slog.DiscardHandler), []daemon.Part{
+		err := parts.Run(t.Context(), slog.New(slog.DiscardHandler), []parts.Part{
 			j.part("store"),
 			{Name: "proxy", Run: func(context.Context) error { <-free; return nil }},
 			{Name: "api", Run: func(context.Context) error { return boom }},

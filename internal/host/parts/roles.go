@@ -1,4 +1,4 @@
-package daemon
+package parts
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 	"skein.dev/skein/api/sleep"
 )
 
-// roleStore is the part of the replicated store that assigns roles.
-type roleStore interface {
+// RoleStore is the part of the replicated store that assigns roles.
+type RoleStore interface {
 	// Assignments returns the holder of each role, as this replica knows it.
 	Assignments() []role.Assignment
 	// RoleChanged returns a channel that is closed at the next change.
@@ -26,23 +26,23 @@ type roleStore interface {
 	Resign(ctx context.Context, name role.Name, epoch uint64) error
 }
 
-// roleRunner runs the work of one role while this peer holds it: once an
+// RoleRunner runs the work of one role while this peer holds it: once an
 // epoch, stopped as soon as the replica shows another.
-type roleRunner struct {
-	role  role.Name
-	self  member.Name
-	store roleStore
-	log   *slog.Logger
-	// work blocks until ctx ends. Its writes carry the fence; it calls
+type RoleRunner struct {
+	Role  role.Name
+	Self  member.Name
+	Store RoleStore
+	Log   *slog.Logger
+	// Work blocks until ctx ends. Its writes carry the fence; it calls
 	// progress at least every half second while it is not stuck.
-	work func(ctx context.Context, f role.Fence, progress func()) error
+	Work func(ctx context.Context, f role.Fence, progress func()) error
 }
 
 // Run follows the role's record until ctx ends. It begins when the replica is
 // known to be current; a peer that comes back would else work for an epoch
 // that is over.
-func (r *roleRunner) Run(ctx context.Context) error {
-	for !r.store.Verified() {
+func (r *RoleRunner) Run(ctx context.Context) error {
+	for !r.Store.Verified() {
 		if sleep.For(ctx, 50*time.Millisecond) != nil {
 			return nil
 		}
@@ -51,13 +51,13 @@ func (r *roleRunner) Run(ctx context.Context) error {
 	stop := func() {}
 	defer func() { stop() }()
 	for {
-		changed := r.store.RoleChanged()
+		changed := r.Store.RoleChanged()
 		epoch := r.heldEpoch()
 		if epoch != running {
 			stop()
 			running, stop = epoch, func() {}
 			if epoch != 0 {
-				stop = r.startWork(ctx, role.Fence{Role: r.role, Epoch: epoch})
+				stop = r.startWork(ctx, role.Fence{Role: r.Role, Epoch: epoch})
 			}
 		}
 		select {
@@ -69,9 +69,9 @@ func (r *roleRunner) Run(ctx context.Context) error {
 }
 
 // heldEpoch returns the epoch in which this peer holds the role, 0 if it does not.
-func (r *roleRunner) heldEpoch() uint64 {
-	for _, a := range r.store.Assignments() {
-		if a.Role == r.role && a.Holder == string(r.self) {
+func (r *RoleRunner) heldEpoch() uint64 {
+	for _, a := range r.Store.Assignments() {
+		if a.Role == r.Role && a.Holder == string(r.Self) {
 			return a.Epoch
 		}
 	}
@@ -79,21 +79,21 @@ func (r *roleRunner) heldEpoch() uint64 {
 }
 
 // startWork begins to work under f and returns what ends it and waits for the end.
-func (r *roleRunner) startWork(ctx context.Context, f role.Fence) (stop func()) {
+func (r *RoleRunner) startWork(ctx context.Context, f role.Fence) (stop func()) {
 	ctx, cancel := context.WithCancel(role.WithFence(ctx, f))
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		r.log.InfoContext(ctx, "took over a role", "role", f.Role, "epoch", f.Epoch)
+		r.Log.InfoContext(ctx, "took over a role", "role", f.Role, "epoch", f.Epoch)
 		err := recoverPanic(ctx, func(ctx context.Context) error {
-			return r.work(ctx, f, func() { r.store.ReportProgress(f.Role, f.Epoch) })
+			return r.Work(ctx, f, func() { r.Store.ReportProgress(f.Role, f.Epoch) })
 		})
 		if ctx.Err() != nil {
-			r.log.InfoContext(ctx, "gave up a role", "role", f.Role, "epoch", f.Epoch)
+			r.Log.InfoContext(ctx, "gave up a role", "role", f.Role, "epoch", f.Epoch)
 			return
 		}
-		r.log.ErrorContext(ctx, "component of a role failed, resigning the role", "role", f.Role, "epoch", f.Epoch, "err", err)
-		if err := r.store.Resign(ctx, f.Role, f.Epoch); err != nil {
-			r.log.WarnContext(ctx, "cannot resign a role, another peer gets it after a timeout", "role", f.Role, "err", err)
+		r.Log.ErrorContext(ctx, "component of a role failed, resigning the role", "role", f.Role, "epoch", f.Epoch, "err", err)
+		if err := r.Store.Resign(ctx, f.Role, f.Epoch); err != nil {
+			r.Log.WarnContext(ctx, "cannot resign a role, another peer gets it after a timeout", "role", f.Role, "err", err)
 		}
 	})
 	return func() { cancel(); wg.Wait() }

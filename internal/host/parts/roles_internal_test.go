@@ -1,4 +1,4 @@
-package daemon
+package parts
 
 import (
 	"context"
@@ -59,9 +59,9 @@ func TestARoleIsWorkedOncePerEpochAndOnlyWhileHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &records{changed: make(chan struct{})}
 		var log []string
-		r := roleRunner{
-			role: role.Scheduler, self: "a", store: table, log: slog.New(slog.DiscardHandler),
-			work: func(ctx context.Context, f role.Fence, _ func()) error {
+		r := RoleRunner{
+			Role: role.Scheduler, Self: "a", Store: table, Log: slog.New(slog.DiscardHandler),
+			Work: func(ctx context.Context, f role.Fence, _ func()) error {
 				if carried, _ := role.FenceFrom(ctx); carried != f {
 					t.Errorf("context carries %v, want %v", carried, f)
 				}
@@ -92,9 +92,9 @@ func TestARoleIsWorkedOncePerEpochAndOnlyWhileHeld(t *testing.T) {
 func TestAPanicInARoleGivesTheRoleBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &records{changed: make(chan struct{})}
-		r := roleRunner{
-			role: role.Scheduler, self: "a", store: table, log: slog.New(slog.DiscardHandler),
-			work: func(context.Context, role.Fence, func()) error { panic("poisonous object") },
+		r := RoleRunner{
+			Role: role.Scheduler, Self: "a", Store: table, Log: slog.New(slog.DiscardHandler),
+			Work: func(context.Context, role.Fence, func()) error { panic("poisonous object") },
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -118,9 +118,9 @@ func TestARecordOfThePastStartsNoWork(t *testing.T) {
 		table.stale.Store(true)
 		table.set("a", 1)
 		var worked []uint64
-		r := roleRunner{
-			role: role.Scheduler, self: "a", store: table, log: slog.New(slog.DiscardHandler),
-			work: func(ctx context.Context, f role.Fence, _ func()) error {
+		r := RoleRunner{
+			Role: role.Scheduler, Self: "a", Store: table, Log: slog.New(slog.DiscardHandler),
+			Work: func(ctx context.Context, f role.Fence, _ func()) error {
 				worked = append(worked, f.Epoch)
 				<-ctx.Done()
 				return nil
