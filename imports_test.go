@@ -57,7 +57,9 @@ var allowed = map[string][]string{
 // before its own, and the services that daemon may. Nobody else but daemon imports them.
 var layers = [][]string{
 	{"internal/host/parts", "internal/host/heap", "internal/host/hostaddr", "internal/host/cgroups"},
-	{"internal/host/ingressproc"},
+	{"internal/host/datadir", "internal/host/ingressproc"},
+	{"internal/host/agentdirs", "internal/host/preflight"},
+	{"internal/host/teardown"},
 }
 
 // findLayer returns the row of layers that has the package, -1 if none has.

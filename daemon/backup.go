@@ -23,6 +23,7 @@ import (
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/apiserver/registry"
 	"skein.dev/skein/internal/backupfile"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/proxy/announce"
 	"skein.dev/skein/raftstore"
 )
@@ -76,7 +77,7 @@ func (p *peer) writeBackup(ctx context.Context, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	keys.Settings = p.record.Settings.encode()
+	keys.Settings = p.record.Settings.Encode()
 	b := Backup{Format: backupfile.Format, Created: time.Now().UTC().Truncate(time.Second), Version: p.version, Keys: keys}
 	b.VIP = setting.FindVIP(p.store.Local())
 	for _, name := range slices.Sorted(maps.Keys(p.membership.addressesByName())) {
@@ -101,9 +102,6 @@ func ReadBackup(in io.Reader) (*Backup, io.Reader, error) {
 	return (*Backup)(head), state, err
 }
 
-// restoringFile in the data directory says that what is there was never finished.
-const restoringFile = "restoring"
-
 // CreateFrom makes the data directory of the first peer of a cluster that goes on with the
 // state and the keys of a backup. c must be complete; its cluster-wide settings are replaced
 // by the backup's. It starts nothing, and when it fails it removes what it has made, and nothing else.
@@ -112,30 +110,30 @@ const restoringFile = "restoring"
 // may join anew after a reset. So it has no virtual address but c.VIP: at the old one, clients of the
 // old cluster would take it for theirs.
 func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now time.Time) (err error) {
-	if err := checkUnused(c.DataDir); err != nil {
+	if err := datadir.CheckUnused(c.DataDir); err != nil {
 		return err
 	}
-	unfinished := filepath.Join(c.DataDir, restoringFile)
+	unfinished := filepath.Join(c.DataDir, datadir.RestoringFile)
 	if _, err := os.Stat(unfinished); err != nil { // else the store is that of a call that was cut off
-		if err := checkNoStore(c.DataDir); err != nil {
+		if err := datadir.CheckNoStore(c.DataDir); err != nil {
 			return err
 		}
 	}
-	s, err := decodeSettings(b.Keys.Settings)
+	s, err := datadir.DecodeSettings(b.Keys.Settings)
 	if err != nil {
 		return err
 	}
-	s.overrideFlags(&c)
+	c.adoptSettings(s)
 	if err := c.checkVIPFlag(); err != nil {
 		return err
 	}
 	if err := Check(ctx, c); err != nil {
 		return err
 	}
-	if err := makePrivate(c.DataDir); err != nil {
+	if err := datadir.MakePrivate(c.DataDir); err != nil {
 		return err
 	}
-	if err := setRemainsAside(c.DataDir); err != nil {
+	if err := datadir.SetRemainsAside(c.DataDir); err != nil {
 		return err
 	}
 	if err := atomicfile.WriteSynced(unfinished, nil, 0o600); err != nil {
@@ -143,7 +141,7 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, removeUnfinished(c.DataDir))
+			err = errors.Join(err, datadir.RemoveUnfinished(c.DataDir))
 		}
 	}()
 	keyring, err := b.Keys.Keyring()
@@ -154,7 +152,7 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 	if err := c.keyringDir().Create(keyring); err != nil {
 		return err
 	}
-	id := newServerID()
+	id := datadir.NewServerID()
 	if err := restoreStore(c, id, keyring.Cluster.Incarnation, state); err != nil {
 		return err
 	}
@@ -171,7 +169,7 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 // restoreStore makes the peer's store of the state of a backup, without what is the old
 // machines' own: their records, pod ranges and Nodes, and the addresses that they answer for.
 func restoreStore(c Config, id member.ServerID, incarnation string, state io.Reader) error {
-	dir := filepath.Join(c.DataDir, raftDir)
+	dir := filepath.Join(c.DataDir, datadir.RaftDir)
 	if err := raftstore.Create(dir, id); err != nil {
 		return err
 	}

@@ -11,11 +11,13 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/preflight"
 	"skein.dev/skein/network"
 )
 
@@ -30,19 +32,19 @@ const (
 
 // answerCalls has the peer that is asked to admit this machine find it at the
 // ports in h, until they are closed.
-func (h *heldPorts) answerCalls() identity.Callback {
+func answerCalls(h *preflight.HeldPorts) identity.Callback {
 	c := identity.Callback{Secret: make([]byte, identity.ChallengeSize)}
 	_, _ = rand.Read(c.Secret) // cannot fail
-	for _, l := range h.streams {
+	for _, l := range h.Streams {
 		c.TCP = append(c.TCP, portOf(l.Addr()))
 	}
-	for _, p := range h.packets {
+	for _, p := range h.Packets {
 		c.UDP = append(c.UDP, portOf(p.LocalAddr()))
 	}
-	for _, l := range h.streams {
+	for _, l := range h.Streams {
 		go answerStreams(l, c)
 	}
-	for _, p := range h.packets {
+	for _, p := range h.Packets {
 		go answerPackets(p, c)
 	}
 	return c
@@ -201,4 +203,24 @@ func needsTunnel(overlay string, at netip.Addr) bool {
 		own, err := netip.ParsePrefix(a.String())
 		return err == nil && own.Contains(at)
 	})
+}
+
+// judgeCallback returns an error if the joiner cannot be reached where it must.
+func judgeCallback(req identity.JoinRequest, closed []string, stranger bool) error {
+	at := req.Addresses[0]
+	if stranger {
+		return fmt.Errorf("at %s another machine answers than %s: name the address by which others reach it with --address", at, req.Name)
+	}
+	if len(closed) == 0 {
+		return nil
+	}
+	ports := make([]string, 0, len(closed))
+	for _, port := range closed {
+		ports = append(ports, net.JoinHostPort(at.String(), port))
+	}
+	them := "it"
+	if len(closed) > 1 {
+		them = "them"
+	}
+	return fmt.Errorf("%s cannot be reached at %s: open %s in its firewall", req.Name, strings.Join(ports, ", "), them)
 }

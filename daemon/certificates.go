@@ -14,6 +14,7 @@ import (
 
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // renewCheck is the period of the check whether a certificate must be renewed. That
@@ -50,7 +51,7 @@ func waitForClock(ctx context.Context, made time.Time, log *slog.Logger, note fu
 // servers and clients take the current one for each connection.
 type certificates struct {
 	config  Config
-	record  *record
+	record  *datadir.Record
 	keyring *liveKeyring
 	log     *slog.Logger
 
@@ -72,7 +73,7 @@ func (c *certificates) renewDue(ctx context.Context) error {
 	c.renewing.Lock()
 	defer c.renewing.Unlock()
 	keyring := c.keyring.Load()
-	all, renewed, err := c.config.keyringDir().Ensure(keyring, c.record.describeMachine(c.config), time.Now())
+	all, renewed, err := c.config.keyringDir().Ensure(keyring, c.record.DescribeMachine(c.config.Addresses), time.Now())
 	if errors.Is(err, identity.ErrNotKept) { // the next start renews them again
 		c.log.WarnContext(ctx, "the peer goes on with certificates that it cannot write", "err", err)
 	} else if err != nil {
@@ -90,7 +91,7 @@ func (c *certificates) renewDue(ctx context.Context) error {
 	if len(renewed) > 0 {
 		c.log.InfoContext(ctx, "certificates renewed", "uses", renewed)
 	}
-	if err := writeKubeconfig(c.config, keyring.CAPEM(identity.Serving), "admin", all[identity.UseAdmin]); err != nil {
+	if err := datadir.WriteKubeconfig(c.config.machine(), keyring.CAPEM(identity.Serving), "admin", all[identity.UseAdmin]); err != nil {
 		// The peer does not need it.
 		c.log.WarnContext(ctx, "kubeconfig of the administrator was not written", "err", err)
 	}

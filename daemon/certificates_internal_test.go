@@ -15,6 +15,7 @@ import (
 
 	"skein.dev/skein/api/metrics/metricstest"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // TestCertificatesAreRenewedWhileThePeerRuns lets two years pass: at no time
@@ -69,7 +70,7 @@ func newCertificates(t *testing.T, dir string) *certificates {
 	if err := c.keyringDir().Create(keyring); err != nil {
 		t.Fatal(err)
 	}
-	certs := &certificates{config: c, record: &record{Name: "p", ServerID: "s"}, keyring: newLiveKeyring(keyring), log: slog.New(slog.DiscardHandler)}
+	certs := &certificates{config: c, record: &datadir.Record{Name: "p", ServerID: "s"}, keyring: newLiveKeyring(keyring), log: slog.New(slog.DiscardHandler)}
 	if err := certs.renewDue(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -21,6 +21,7 @@ import (
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/link"
 	"skein.dev/skein/localdisk"
 )
@@ -34,7 +35,7 @@ import (
 // machine is what it was, whatever fails.
 type ClassChange struct {
 	config  Config // as the peer is now
-	record  *record
+	record  *datadir.Record
 	token   identity.Token
 	key     []byte // of its present certificate
 	say     func(string)
@@ -52,11 +53,11 @@ func BeginClassChange(ctx context.Context, c Config, token string, worker bool, 
 	if err := finishClassChange(c); err != nil {
 		return nil, err
 	}
-	r, err := loadRecord(c.DataDir)
+	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(CheckMember(c.DataDir, r.Name), judgeClass(r, t, worker)); err != nil {
+	if err := errors.Join(datadir.CheckMember(c.DataDir, r.Name), judgeClass(r, t, worker)); err != nil {
 		return nil, err
 	}
 	x := &ClassChange{record: r, token: t, say: say}
@@ -66,7 +67,7 @@ func BeginClassChange(ctx context.Context, c Config, token string, worker bool, 
 	if x.config.foundAddresses && len(r.Addresses) > 0 {
 		x.config.Addresses = r.Addresses
 	}
-	if x.release, err = lockLeave(c.StateDir); err != nil {
+	if x.release, err = datadir.Lock(c.StateDir); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -87,11 +88,11 @@ func BeginClassChange(ctx context.Context, c Config, token string, worker bool, 
 	if err := x.tryFullPeers(func(j *joiner) error { return j.askAdmission(ctx) }); err != nil {
 		return nil, err
 	}
-	return x, makePrivate(x.config.unfinishedPath())
+	return x, datadir.MakePrivate(x.config.unfinishedPath())
 }
 
 // judgeClass returns why the peer cannot become a worker, or a full peer, with the token.
-func judgeClass(r *record, t identity.Token, worker bool) error {
+func judgeClass(r *datadir.Record, t identity.Token, worker bool) error {
 	is := map[bool]string{true: "worker", false: "full peer"}
 	switch {
 	case r.Worker == worker:

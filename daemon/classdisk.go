@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/raftstore"
 )
 
@@ -29,7 +30,7 @@ func finishClassChange(c Config) error {
 	if errors.Is(ready, fs.ErrNotExist) && errors.Is(begun, fs.ErrNotExist) {
 		return nil
 	}
-	release, err := lockLeave(c.StateDir) // else it is being made right now
+	release, err := datadir.Lock(c.StateDir) // else it is being made right now
 	if err != nil {
 		return err
 	}
@@ -42,7 +43,7 @@ func finishClassChange(c Config) error {
 
 // placeNextPeer puts the next peer, if there is one, in the place of the present one.
 func placeNextPeer(c Config) error {
-	next, err := loadRecord(c.nextPath())
+	next, err := datadir.LoadRecord(c.nextPath())
 	if errors.Is(err, fs.ErrNotExist) { // its record went last: only remains are there
 		next, err = nil, os.RemoveAll(c.nextPath())
 	}
@@ -59,20 +60,20 @@ func placeNextPeer(c Config) error {
 
 // placeSteps returns the steps by which the next peer takes the place of the present one. After a
 // cut all are done again, from the first.
-func (c Config) placeSteps(next *record) []func() error {
+func (c Config) placeSteps(next *datadir.Record) []func() error {
 	from := c.nextPath()
 	return []func() error{
 		func() error { return c.placeStore(next) },
-		func() error { return placeDir(filepath.Join(from, keysDir), string(c.keyringDir())) },
+		func() error { return placeDir(filepath.Join(from, datadir.KeysDir), string(c.keyringDir())) },
 		func() error { // that of a full peer is an administrator's
 			raw, err := os.ReadFile(filepath.Join(from, nextKubeconfig))
 			if err != nil {
 				return err
 			}
-			return replaceFile(c.Kubeconfig, raw)
+			return datadir.ReplaceFile(c.Kubeconfig, raw)
 		},
 		func() error { // from here on the directory is the new peer's
-			return atomicfile.Rename(filepath.Join(from, recordFile), filepath.Join(c.DataDir, recordFile))
+			return atomicfile.Rename(filepath.Join(from, datadir.RecordFile), filepath.Join(c.DataDir, datadir.RecordFile))
 		},
 		func() error { return os.RemoveAll(from) },
 	}
@@ -80,8 +81,8 @@ func (c Config) placeSteps(next *record) []func() error {
 
 // placeStore makes the data of the next peer's server, or deletes those of a full peer that is to
 // be a worker. Their directory may be a mount, so it is not replaced itself.
-func (c Config) placeStore(next *record) error {
-	dir := filepath.Join(c.DataDir, raftDir)
+func (c Config) placeStore(next *datadir.Record) error {
+	dir := filepath.Join(c.DataDir, datadir.RaftDir)
 	if !next.Worker {
 		return raftstore.Create(dir, next.ServerID)
 	}

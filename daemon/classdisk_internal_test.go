@@ -11,6 +11,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/raftstore"
 )
 
@@ -18,8 +19,8 @@ import (
 // reply to its request to join does.
 func storeReply(t *testing.T, c Config, k *identity.Keyring, id member.ServerID, worker bool) {
 	t.Helper()
-	r := &record{Name: "m1", ServerID: id}
-	own := c.sharedSettings().encode()
+	r := &datadir.Record{Name: "m1", ServerID: id}
+	own := c.sharedSettings().Encode()
 	own[podCIDRSetting] = "10.244.7.0/24"
 	keys, err := identity.JoinKeys()
 	if worker {
@@ -39,7 +40,7 @@ func storeReply(t *testing.T, c Config, k *identity.Keyring, id member.ServerID,
 			t.Fatal(err)
 		}
 		b.Settings = own
-		if err := r.storeWorker(c, b, keys); err != nil {
+		if err := storeWorker(r, c, b, keys); err != nil {
 			t.Fatal(err)
 		}
 		return
@@ -52,7 +53,7 @@ func storeReply(t *testing.T, c Config, k *identity.Keyring, id member.ServerID,
 		t.Fatal(err)
 	}
 	b.Settings = own
-	if err := r.storeBundle(c, b, keys, time.Now()); err != nil {
+	if err := storeBundle(r, c, b, keys, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -60,7 +61,7 @@ func storeReply(t *testing.T, c Config, k *identity.Keyring, id member.ServerID,
 // checkWhole fails unless the data directory is that of the server id, with nothing of another.
 func checkWhole(t *testing.T, c Config, id member.ServerID, worker bool) {
 	t.Helper()
-	r, err := loadRecord(c.DataDir)
+	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,12 +81,12 @@ func checkWhole(t *testing.T, c Config, id member.ServerID, worker bool) {
 		t.Errorf("keys: %v; kubeconfig, which should have %q:\n%s", err, user, kubeconfig)
 	}
 	secrets, _ := filepath.Glob(filepath.Join(c.DataDir, "*", "secrets.json"))
-	_, noStore := os.Stat(filepath.Join(c.DataDir, raftDir))
+	_, noStore := os.Stat(filepath.Join(c.DataDir, datadir.RaftDir))
 	if worker == (len(secrets) > 0) || worker != os.IsNotExist(noStore) {
 		t.Errorf("a worker: %t; secrets of the mesh: %v; the store: %v", worker, secrets, noStore)
 	}
 	if !worker {
-		if have, err := raftstore.ServerID(filepath.Join(c.DataDir, raftDir)); err != nil || have != id {
+		if have, err := raftstore.ServerID(filepath.Join(c.DataDir, datadir.RaftDir)); err != nil || have != id {
 			t.Errorf("the store is that of %s, %v", have, err)
 		}
 	}
@@ -125,7 +126,7 @@ func TestAClassChangeThatIsCutOffAnywhereLeavesOnePeerOrTheOther(t *testing.T) {
 				if err := os.Rename(next.DataDir, c.nextPath()); err != nil {
 					t.Fatal(err)
 				}
-				r, err := loadRecord(c.nextPath())
+				r, err := datadir.LoadRecord(c.nextPath())
 				if err != nil {
 					t.Fatal(err)
 				}

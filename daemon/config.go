@@ -15,6 +15,7 @@ import (
 
 	"skein.dev/skein/api/fencing"
 	"skein.dev/skein/cloud"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/kubelet/pressure"
@@ -90,7 +91,7 @@ type Config struct {
 func DefaultConfig() Config {
 	return Config{
 		DataDir:        "/var/lib/skein",
-		StateDir:       "/run/skein",
+		StateDir:       datadir.DefaultStateDir,
 		Kubeconfig:     "/etc/skein/kubeconfig.yaml",
 		ManifestsDir:   "/etc/skein/manifests",
 		Port:           6443,
@@ -98,7 +99,7 @@ func DefaultConfig() Config {
 		GuardPort:      6444,
 		ClusterCIDRs:   []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")},
 		ServiceCIDRs:   []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
-		NodePorts:      defaultNodePorts,
+		NodePorts:      datadir.DefaultNodePorts,
 		ClusterDomain:  "cluster.local",
 		Overlay:        string(network.OverlayAuto),
 		FencingTime:    fencing.DefaultTime,
@@ -373,8 +374,18 @@ func SaveFile(path string, fs *pflag.FlagSet) error {
 	if err != nil {
 		return fmt.Errorf("encode configuration: %w", err)
 	}
-	if err := replaceFile(path, raw); err != nil {
+	if err := datadir.ReplaceFile(path, raw); err != nil {
 		return fmt.Errorf("write configuration: %w", err)
 	}
 	return nil
+}
+
+// Save writes the settings for [LoadConfig].
+func (c Config) Save() error {
+	if c.foundAddresses {
+		c.Addresses = nil // they are found again at each start
+	}
+	fs := pflag.NewFlagSet("config", pflag.ContinueOnError)
+	c.AddFlags(fs)
+	return SaveFile(datadir.ConfigPath(c.DataDir), fs)
 }

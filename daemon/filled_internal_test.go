@@ -15,6 +15,7 @@ import (
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/raftstore"
 	"skein.dev/skein/raftstore/storetest"
 )
@@ -52,7 +53,7 @@ func TestAnEmptyReplicaIsNotTakenForTheTruth(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &peer{
 					node: node{
-						Config: Config{StateDir: dir}, record: &record{Name: "p1"}, log: slog.New(slog.DiscardHandler),
+						Config: Config{StateDir: dir}, record: &datadir.Record{Name: "p1"}, log: slog.New(slog.DiscardHandler),
 						informers: informers.NewSharedInformerFactory(fake.NewClientset(), 0),
 					},
 					store: openBlankStore(t), replicaWasEmpty: blank,

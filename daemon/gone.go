@@ -2,12 +2,9 @@ package daemon
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -15,85 +12,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
-	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
-	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/cgroups"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/host/teardown"
 )
-
-// goneFile in the data directory says that its peer is no member of the mesh
-// any more.
-const goneFile = "gone.json"
-
-// Farewell says when a peer left the mesh, or found out that it had been removed.
-type Farewell struct {
-	Since time.Time `json:"since"`
-	// Removed says that others took it out and that it found out at Since;
-	// else it has left by itself.
-	Removed bool `json:"removed,omitempty"`
-}
-
-// String completes "the peer ...".
-func (f *Farewell) String() string {
-	at := f.Since.Local().Format("2006-01-02 15:04")
-	if f.Removed {
-		return "was removed from the mesh, as it found out at " + at
-	}
-	return "left the mesh at " + at
-}
-
-// ReadFarewell returns how the peer in dataDir ceased to be a member, nil if it
-// is one as far as this machine knows.
-func ReadFarewell(dataDir string) (*Farewell, error) {
-	raw, err := os.ReadFile(filepath.Join(dataDir, goneFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil //nolint:nilnil // it has not left
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read whether the peer has left: %w", err)
-	}
-	f := &Farewell{}
-	if err := json.Unmarshal(raw, f); err != nil {
-		return nil, fmt.Errorf("read whether the peer has left: decode %s: %w", goneFile, err)
-	}
-	return f, nil
-}
-
-// write keeps f in the data directory. That a peer left by itself stands, though
-// its daemon finds itself removed a moment later.
-func (f *Farewell) write(dataDir string) error {
-	if old, err := ReadFarewell(dataDir); err == nil && old != nil && f.Removed {
-		return nil
-	}
-	raw, err := json.Marshal(f)
-	if err == nil {
-		err = replaceFile(filepath.Join(dataDir, goneFile), raw)
-	}
-	if err != nil {
-		return fmt.Errorf("write down that the peer has left: %w", err)
-	}
-	return nil
-}
-
-// CheckMember fails if the peer in dataDir is no member of the mesh any more.
-func CheckMember(dataDir string, name member.Name) error {
-	f, err := ReadFarewell(dataDir)
-	if err != nil || f == nil {
-		return err
-	}
-	return f.explainGone(name)
-}
-
-// explainGone returns the error with which a peer that left, or was removed, does not start.
-func (f *Farewell) explainGone(name member.Name) error {
-	return parts.Fatal(hint.Add(
-		fmt.Errorf("peer %s %s", name, f),
-		"`skein join` removes what is left of it here and lets the machine in anew; `skein reset --yes` only removes it",
-	))
-}
 
 // errRemoved ends a daemon whose peer the mesh has removed, errForgotten one whose peer
 // it has never known: the next start asks to be let in again.
@@ -156,15 +82,15 @@ const (
 // elsewhere now, writes that down, and returns why the daemon does not start again.
 // In this order: a daemon that is killed in between finds out once more.
 func (n *node) endRemovedPeer(ctx context.Context) error {
-	f := &Farewell{Since: time.Now(), Removed: true}
+	f := &datadir.Farewell{Since: time.Now(), Removed: true}
 	if !n.APIOnly() {
 		left := hasLeftByItself(n.DataDir)
 		n.failures.ReporterFor("membership")(fmt.Errorf("%w, so it stops its pods", errRemoved)) // for who has started it
-		if err := stopRemovedPods(ctx, n.Config); err != nil {
+		if err := teardown.StopRemovedPods(ctx, n.forTeardown()); err != nil {
 			n.log.DebugContext(ctx, "not all containers have stopped in order", "err", err)
 		}
 		if left && ctx.Err() != nil { // `skein leave` has stopped the daemon, and goes on with them
-			return (&Farewell{Since: f.Since}).explainGone(n.record.Name)
+			return datadir.ExplainGone(&datadir.Farewell{Since: f.Since}, n.record.Name)
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), parts.EndWithin)
 		defer cancel()
@@ -172,24 +98,10 @@ func (n *node) endRemovedPeer(ctx context.Context) error {
 			return fmt.Errorf("end the pods of a peer that was removed: %w", err)
 		}
 	}
-	if err := f.write(n.DataDir); err != nil {
+	if err := datadir.WriteFarewell(n.DataDir, f); err != nil {
 		n.log.WarnContext(ctx, "the next start has to ask again whether this is a peer", "err", err)
 	}
-	return f.explainGone(n.record.Name)
-}
-
-// stopRemovedPods gives the containers of a peer that is no member their grace periods. First the watchdog
-// is left with nobody to ask for the lease: it kills the pods that must not run twice when that runs out,
-// however long their grace periods are.
-func stopRemovedPods(ctx context.Context, c Config) error {
-	if err := (guard.LeasePeers{}).Save(c.StateDir); err != nil {
-		return err
-	}
-	containers, err := findContainers(c)
-	if err != nil {
-		return err
-	}
-	return containers.Stop(ctx)
+	return datadir.ExplainGone(f, n.record.Name)
 }
 
 // hasLeftByItself reports whether `skein leave` has taken the peer in dataDir out, or is at its last step.
@@ -197,7 +109,7 @@ func hasLeftByItself(dataDir string) bool {
 	if r, err := readLeaveRecord(dataDir); err == nil && r != nil && r.Final { // first: it goes after the farewell is written
 		return true
 	}
-	f, err := ReadFarewell(dataDir)
+	f, err := datadir.ReadFarewell(dataDir)
 	return err == nil && f != nil && !f.Removed
 }
 

@@ -11,6 +11,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"skein.dev/skein/guard"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/cri/critest"
@@ -45,7 +46,7 @@ func TestARemovedPeerGivesUpItsLeaseAndGivesContainersTheirGracePeriod(t *testin
 
 	n := &node{
 		Config: Config{Name: "a", DataDir: dir, StateDir: dir, RuntimeEndpoint: "unix://" + socket, CgroupParent: "/skein-test-none"},
-		record: &record{Name: "a"}, failures: parts.NewFailures(dir), log: slog.New(slog.DiscardHandler),
+		record: &datadir.Record{Name: "a"}, failures: parts.NewFailures(dir), log: slog.New(slog.DiscardHandler),
 	}
 	if err := n.endRemovedPeer(ctx); !strings.Contains(err.Error(), "was removed") {
 		t.Errorf("got %v", err)

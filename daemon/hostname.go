@@ -9,6 +9,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // ChooseName returns the name of this machine in a cluster: given, which is the value
@@ -39,7 +40,7 @@ func (c *Config) completeName() error {
 	if len(validation.IsDNS1123Label(c.Name)) == 0 {
 		return nil
 	}
-	if r, err := loadRecord(c.DataDir); err == nil && r.Name == name {
+	if r, err := datadir.LoadRecord(c.DataDir); err == nil && r.Name == name {
 		return nil // an earlier version has accepted it
 	}
 	return hint.Add(

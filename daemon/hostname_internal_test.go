@@ -12,6 +12,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 func TestNamesAreFoldedToLowerCase(t *testing.T) {
@@ -53,7 +54,7 @@ func TestOnlyAPeerThatExistsMayHaveDotsInItsName(t *testing.T) {
 	if err := c.completeName(); !strings.HasSuffix(strings.Join(hint.Of(err), " "), "--name pi") {
 		t.Errorf("a new peer: got %v with the hints %q", err, hint.Of(err))
 	}
-	if err := errors.Join((&record{Name: "pi.example.com"}).write(c.DataDir), c.completeName()); err != nil {
+	if err := errors.Join((&datadir.Record{Name: "pi.example.com"}).Write(c.DataDir), c.completeName()); err != nil {
 		t.Errorf("one that exists: %v", err)
 	}
 }
@@ -69,7 +70,7 @@ func TestAPeerStartsAgainWithItsNameSpelledAsAtFirst(t *testing.T) {
 		return c, flags
 	}
 	first, _ := parse("Attic")
-	if err := errors.Join(first.Complete(), first.Save(), (&record{Name: member.Name(first.Name)}).write(dir)); err != nil {
+	if err := errors.Join(first.Complete(), first.Save(), (&datadir.Record{Name: member.Name(first.Name)}).Write(dir)); err != nil {
 		t.Fatal(err)
 	}
 	if c, flags := parse("Attic"); c.Preview(flags) != nil || c.Name != "attic" {

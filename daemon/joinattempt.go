@@ -13,12 +13,9 @@ import (
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/link"
 )
-
-// attemptFile is in the data directory from the moment in which a machine asks
-// to join until it is a peer.
-const attemptFile = "joining.json"
 
 // joinAttempt has the server id and the private keys of a machine that joins. They are
 // kept so that a join whose reply was lost can be repeated: by the keys the mesh
@@ -34,7 +31,7 @@ type joinAttempt struct {
 // findAttempt returns the attempt that was begun in dataDir to join as a worker, or as a full
 // peer, or another one.
 func findAttempt(dataDir string, worker bool) (*joinAttempt, error) {
-	a := &joinAttempt{path: filepath.Join(dataDir, attemptFile)}
+	a := &joinAttempt{path: filepath.Join(dataDir, datadir.AttemptFile)}
 	raw, err := os.ReadFile(a.path)
 	if err == nil && json.Unmarshal(raw, a) == nil && a.ServerID != "" && identity.IsWorkerRequest(a.Keys) == worker {
 		a.resumed = true
@@ -43,7 +40,7 @@ func findAttempt(dataDir string, worker bool) (*joinAttempt, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read the earlier attempt to join: %w", err)
 	}
-	a.ServerID = newServerID()
+	a.ServerID = datadir.NewServerID()
 	if worker {
 		a.Keys, err = identity.NewWorkerKey()
 	} else {
@@ -61,10 +58,10 @@ func (a *joinAttempt) writeOnce() error {
 	if err != nil {
 		return fmt.Errorf("encode attempt to join: %w", err)
 	}
-	if err := makePrivate(filepath.Dir(a.path)); err != nil {
+	if err := datadir.MakePrivate(filepath.Dir(a.path)); err != nil {
 		return err
 	}
-	if err := replaceFile(a.path, raw); err != nil {
+	if err := datadir.ReplaceFile(a.path, raw); err != nil {
 		return fmt.Errorf("write attempt to join: %w", err)
 	}
 	return nil
@@ -90,16 +87,4 @@ func surelyRefused(err error) bool {
 	}
 	op, ok := errors.AsType[*net.OpError](err)
 	return errors.Is(err, link.ErrPin) || ok && op.Op == "dial"
-}
-
-// makePrivate makes dir, or makes it private: it holds keys and the Secrets of
-// pods, and may be a disk that was mounted there world-readable.
-func makePrivate(dir string) error {
-	if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make directory: %w", err)
-	}
-	if err := os.Chmod(dir, 0o700); err != nil { //nolint:gosec // a directory
-		return fmt.Errorf("make directory private: %w", err)
-	}
-	return nil
 }

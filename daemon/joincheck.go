@@ -37,7 +37,7 @@ func (s *joinServer) checkJoiner(ctx context.Context, req identity.JoinRequest, 
 	if err != nil {
 		return nil, err
 	}
-	reply := &identity.JoinCheck{Time: time.Now(), Peers: s.listLiving(known.Items), Settings: s.settings.encode(), Advice: advice}
+	reply := &identity.JoinCheck{Time: time.Now(), Peers: s.listLiving(known.Items), Settings: s.settings.Encode(), Advice: advice}
 	reply.Settings[setting.VIP] = setting.Find(s.store.Local(), setting.VIP)
 	return reply, nil
 }

@@ -20,7 +20,9 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/hostaddr"
+	"skein.dev/skein/internal/host/preflight"
 	"skein.dev/skein/link"
 	"skein.dev/skein/network"
 	"skein.dev/skein/raftstore/fsm"
@@ -40,10 +42,10 @@ type Invitation struct {
 // behind, unless the mesh may have admitted the machine: then the same call, with
 // the same token, can be repeated.
 func Join(ctx context.Context, c Config, in Invitation, now time.Time) error {
-	if err := checkUnused(c.DataDir); err != nil {
+	if err := datadir.CheckUnused(c.DataDir); err != nil {
 		return err
 	}
-	if err := checkNoStore(c.DataDir); err != nil {
+	if err := datadir.CheckNoStore(c.DataDir); err != nil {
 		return err
 	}
 	t, err := identity.ParseToken(in.Token)
@@ -92,12 +94,12 @@ func (j *joiner) join(ctx context.Context, now time.Time) (err error) {
 	if err != nil {
 		return err
 	}
-	r := &record{Name: req.Name, ServerID: req.ServerID}
+	r := &datadir.Record{Name: req.Name, ServerID: req.ServerID}
 	if err := j.checkBeforehand(ctx, req); err != nil {
 		return err
 	}
 	if !attempt.resumed { // from here on, all keys in the directory are this attempt's
-		if err := setRemainsAside(j.DataDir); err != nil {
+		if err := datadir.SetRemainsAside(j.DataDir); err != nil {
 			return err
 		}
 	}
@@ -120,9 +122,9 @@ func (j *joiner) join(ctx context.Context, now time.Time) (err error) {
 		}
 	}()
 	if reply.Worker != nil {
-		return r.storeWorker(j.Config, *reply.Worker, attempt.Keys)
+		return storeWorker(r, j.Config, *reply.Worker, attempt.Keys)
 	}
-	return r.storeBundle(j.Config, reply.Bundle, attempt.Keys, now)
+	return storeBundle(r, j.Config, reply.Bundle, attempt.Keys, now)
 }
 
 // makeRequest returns the request to join, and the attempt that has its keys.
@@ -162,23 +164,23 @@ func (j *joiner) postJoin(ctx context.Context, req identity.JoinRequest, out any
 // either side: what it lacks itself, what the mesh has against it, and where one
 // of them does not reach the other.
 func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) error {
-	held, m := lookAtMachine(ctx, j.Config)
-	defer held.close()
-	if err := errors.Join(judgeMachine(j.Config, m), ProbeEngine(ctx, j.Config)); err != nil {
+	held, m := preflight.Look(ctx, j.forPreflight())
+	defer held.Close()
+	if err := errors.Join(preflight.Judge(j.forPreflight(), m), ProbeEngine(ctx, j.Config)); err != nil {
 		return err
 	}
-	called := held.answerCalls()
+	called := answerCalls(held)
 	req.Callback = &called
 	var check identity.JoinCheck
 	undo := func() error { return nil }
-	if !m.hasPeer { // else the firewall has the peer's rules already
-		undo = j.admitCallback(ctx, j.at.Addr())
+	if !m.HasPeer { // else the firewall has the peer's rules already
+		undo = j.forPreflight().AdmitCallback(ctx, j.at.Addr())
 	}
 	asked := time.Now()
 	err := j.postJoin(ctx, req, &check)
 	answered := time.Now()
 	if err != nil {
-		err = j.explainClosedPorts(ctx, explainJoinError(err), j.at.Addr())
+		err = j.forPreflight().ExplainClosedPorts(ctx, explainJoinError(err), j.at.Addr())
 	}
 	if left := undo(); left != nil {
 		j.sayLine(fmt.Sprintf("the firewall stays open for %s: %v", j.at.Addr(), left))
@@ -197,7 +199,7 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 	}
 	if err := errors.Join(
 		judgeClock(asked, answered, check.Time), j.judgeSettings(check.Settings), j.checkNetwork(check),
-		explainRemoteFirewall(ctx, judgePeers(j.findUnreached(ctx, check.Peers), own), j.at),
+		preflight.ExplainRemoteFirewall(ctx, judgePeers(j.findUnreached(ctx, check.Peers), own), j.at),
 	); err != nil {
 		return err
 	}
@@ -261,15 +263,15 @@ func (j *joiner) findUnreached(ctx context.Context, peers []identity.PeerAddress
 // whose tunnel this kernel lacks. Of another virtual address it only warns: the mesh's may have been
 // changed since the file was written.
 func (j *joiner) judgeSettings(mesh map[string]string) error {
-	s, err := decodeSettings(mesh)
+	s, err := datadir.DecodeSettings(mesh)
 	if err != nil {
 		return err
 	}
 	if vip := cmp.Or(mesh[setting.VIP], setting.None); j.VIP != "" && j.VIP != vip {
 		j.sayLine(fmt.Sprintf("vip %s of the configuration file counts only when a mesh is made: this one has %s, which `skein setting change vip` changes", j.VIP, vip))
 	}
-	theirs := s.encode()
-	ours := j.sharedSettings().encode()
+	theirs := s.Encode()
+	ours := j.sharedSettings().Encode()
 	for _, name := range FirstPeerOnly() {
 		if slices.Contains(j.given, name) && ours[name] != theirs[name] {
 			return hint.Add(fmt.Errorf("%s %s: the mesh has %s", name, ours[name], theirs[name]), "leave it out of the configuration file: the new peer is told")
@@ -278,7 +280,7 @@ func (j *joiner) judgeSettings(mesh map[string]string) error {
 	if j.APIOnly() {
 		return nil
 	}
-	return CheckTunnel(s.Overlay)
+	return preflight.CheckTunnel(s.Overlay)
 }
 
 // parseJoinAddress reads where a peer is, as people write it: a host, one with
@@ -313,7 +315,7 @@ func reachPeer(ctx context.Context, address string) (netip.AddrPort, error) {
 		if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Addr != nil {
 			to, _ = netip.ParseAddrPort(failed.Addr.String()) // without it the hint names no command
 		}
-		return netip.AddrPort{}, explainRemoteFirewall(ctx, hint.Add(
+		return netip.AddrPort{}, preflight.ExplainRemoteFirewall(ctx, hint.Add(
 			fmt.Errorf("join %s: no peer can be reached there: %w", address, err),
 			"check that it runs (`skein status` there) and that its firewall lets this machine in at TCP port "+port,
 		), to)
@@ -327,8 +329,8 @@ func reachPeer(ctx context.Context, address string) (netip.AddrPort, error) {
 }
 
 // storeBundle writes keys, certificates and settings from the mesh's reply to the data directory.
-func (r *record) storeBundle(c Config, b identity.Bundle, keys map[identity.Use][]byte, now time.Time) error {
-	if err := makePrivate(c.DataDir); err != nil {
+func storeBundle(r *datadir.Record, c Config, b identity.Bundle, keys map[identity.Use][]byte, now time.Time) error {
+	if err := datadir.MakePrivate(c.DataDir); err != nil {
 		return err
 	}
 	keyring, err := b.Keyring()
@@ -347,7 +349,7 @@ func (r *record) storeBundle(c Config, b identity.Bundle, keys map[identity.Use]
 			return err
 		}
 	}
-	if r.Settings, err = decodeSettings(b.Settings); err != nil {
+	if r.Settings, err = datadir.DecodeSettings(b.Settings); err != nil {
 		return err
 	}
 	if !c.APIOnly() {
@@ -356,13 +358,51 @@ func (r *record) storeBundle(c Config, b identity.Bundle, keys map[identity.Use]
 		}
 	}
 	r.Seeds = b.Peers
-	r.Settings.overrideFlags(&c)
-	certs, _, err := c.keyringDir().Ensure(keyring, r.describeMachine(c), now)
+	c.adoptSettings(r.Settings)
+	certs, _, err := c.keyringDir().Ensure(keyring, r.DescribeMachine(c.Addresses), now)
 	if err != nil {
 		return err
 	}
-	if err := writeKubeconfig(c, keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin]); err != nil {
+	if err := datadir.WriteKubeconfig(c.machine(), keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin]); err != nil {
 		return err
 	}
-	return r.createFiles(c)
+	return r.CreateFiles(c.machine(), c.Save)
+}
+
+// judgeClock returns an error if this machine's clock is far from that of the
+// mesh; asked and answered are its own times around the question.
+func judgeClock(asked, answered, theirs time.Time) error {
+	apart := asked.Add(answered.Sub(asked) / 2).Sub(theirs).Round(time.Second)
+	way := "ahead of"
+	if apart < 0 {
+		way, apart = "behind", -apart
+	}
+	if theirs.IsZero() || apart <= member.MaxClockSkew {
+		return nil
+	}
+	return hint.Add(
+		fmt.Errorf("the clock of this machine is %v %s the mesh's", apart, way),
+		"set it here (`timedatectl set-ntp true`, `date`), or there if that one is wrong",
+	)
+}
+
+// judgePeers returns which of the peers that live this machine cannot reach,
+// and what must be done about it there. own are this machine's addresses.
+func judgePeers(unreached []identity.PeerAddress, own []netip.Addr) error {
+	var errs []error
+	for _, p := range unreached {
+		at, err := netip.ParseAddrPort(p.Address)
+		if err == nil && slices.Contains(own, at.Addr()) {
+			errs = append(errs, hint.Add(
+				fmt.Errorf("%s goes by the address %s, which this machine has, too", p.Name, at.Addr()),
+				fmt.Sprintf("on %s say `skein stop` and `skein start --address` with one by which others reach it", p.Name),
+			))
+			continue
+		}
+		errs = append(errs, hint.Add(
+			fmt.Errorf("%s cannot be reached from here at %s/tcp", p.Name, p.Address),
+			fmt.Sprintf("open it in the firewall of %s, or say `skein stop` and `skein start --address` there with an address that can be reached", p.Name),
+		))
+	}
+	return errors.Join(errs...)
 }

@@ -27,6 +27,7 @@ import (
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // maxJoinRequest bounds what a stranger may send: four small certificate requests.
@@ -44,7 +45,7 @@ const (
 type joinServer struct {
 	self     member.Name
 	keyring  *liveKeyring
-	settings settings
+	settings datadir.Settings
 	store    store.Store
 	level    func() uint32 // the feature level that the mesh uses
 	tokens   *joinTokens
@@ -177,10 +178,10 @@ func (s *joinServer) checkAdmission(ctx context.Context, req identity.JoinReques
 	if err := checkClass(req, record.Worker, s.countEnoughFull(known) > 0); err != nil {
 		return by, err
 	}
-	if err := errors.Join(checkJoinRequest(req), s.settings.checkReach(req.Addresses, by.From)); err != nil {
+	if err := errors.Join(checkJoinRequest(req), checkReach(s.settings, req.Addresses, by.From)); err != nil {
 		return by, &refusal{code: http.StatusBadRequest, message: err.Error()}
 	}
-	if err := s.settings.checkNAT(req, by, known); err != nil {
+	if err := checkNAT(s.settings, req, by, known); err != nil {
 		return by, err
 	}
 	if witness, _ := readWitness(s.store.Local(), s.keyring.Load().Cluster); witness.Name == req.Name {
@@ -244,7 +245,7 @@ func checkJoinRequest(req identity.JoinRequest) error {
 // the services of this machine or a cloud's metadata. The address that the request
 // comes from is the joiner's, whatever it is, and so are all loopback addresses if it
 // runs on this machine.
-func (s settings) checkReach(addresses []netip.Addr, from string) error {
+func checkReach(s datadir.Settings, addresses []netip.Addr, from string) error {
 	asking, _ := netip.ParseAddr(from)
 	asking = asking.Unmap().WithZone("")
 	for _, a := range addresses {
@@ -281,7 +282,7 @@ func (s *joinServer) admitJoiner(ctx context.Context, req identity.JoinRequest, 
 	}
 	m := identity.Machine{
 		Name: req.Name, ServerID: req.ServerID, Addresses: req.Addresses,
-		ServiceIPs: s.settings.apiAddresses(), Domain: s.settings.ClusterDomain,
+		ServiceIPs: s.settings.APIAddresses(), Domain: s.settings.ClusterDomain,
 	}
 	chains, err := s.keyring.Load().SignJoin(m, req.Requests, time.Now())
 	if err != nil {
@@ -331,7 +332,7 @@ func (s *joinServer) recordJoiner(ctx context.Context, req identity.JoinRequest,
 
 // settingsFor returns the cluster-wide settings and the peer's own range of pod addresses.
 func (s *joinServer) settingsFor(p *v1alpha1.Peer) map[string]string {
-	all := s.settings.encode()
+	all := s.settings.Encode()
 	all[podCIDRSetting] = strings.Join(p.Spec.PodCIDRs, ",")
 	return all
 }
@@ -499,7 +500,7 @@ func formatAll[T fmt.Stringer](values []T) []string {
 
 // recordSelf creates the Peer of the first peer. That of each other one was created by
 // the peer that admitted it.
-func recordSelf(ctx context.Context, c Config, r *record, own identity.Pair, peers peerClient) error {
+func recordSelf(ctx context.Context, c Config, r *datadir.Record, own identity.Pair, peers peerClient) error {
 	leaf, err := own.Leaf()
 	if err != nil {
 		return err

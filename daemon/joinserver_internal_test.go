@@ -27,6 +27,7 @@ import (
 	"skein.dev/skein/apiserver/servertest"
 	"skein.dev/skein/apiserver/storage/memstore"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // removePeer deletes a Peer as a removal does.
@@ -62,7 +63,7 @@ func newJoinServer(tb testing.TB) *joinServer {
 	return &joinServer{
 		self: "first", keyring: newLiveKeyring(keyring), store: s, level: func() uint32 { return 1 }, tokens: &joinTokens{keyring: newLiveKeyring(keyring), store: s},
 		client: api.Admin, peers: peers, members: &membertest.View{}, slots: make(chan struct{}, maxJoins), log: slog.New(slog.DiscardHandler),
-		settings: settings{
+		settings: datadir.Settings{
 			ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.42.0.0/16")}, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
 			ClusterDomain: "cluster.local",
 		},
@@ -278,10 +279,10 @@ func TestAJoinWhoseAnswerWasLostCanBeRepeated(t *testing.T) {
 	if err := join(t.Context()); err != nil {
 		t.Fatalf("the second try: %v", err)
 	}
-	if _, err := os.Stat(filepath.Join(c.DataDir, attemptFile)); !os.IsNotExist(err) {
+	if _, err := os.Stat(filepath.Join(c.DataDir, datadir.AttemptFile)); !os.IsNotExist(err) {
 		t.Errorf("the attempt is still there: %v", err)
 	}
-	if r, err := loadRecord(c.DataDir); err != nil || r.Name != "late" {
+	if r, err := datadir.LoadRecord(c.DataDir); err != nil || r.Name != "late" {
 		t.Errorf("got %+v, %v", r, err)
 	}
 }

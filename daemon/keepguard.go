@@ -11,6 +11,7 @@ import (
 
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // guardCheck is how often the daemon looks whether its guard is there.
@@ -19,7 +20,7 @@ const guardCheck = 30 * time.Second
 // keepGuard starts the guard again if it was killed. The new one adopts this daemon and
 // containerd. Without a guard nobody would start them after a crash.
 func (n *node) keepGuard(ctx context.Context) error {
-	config := filepath.Join(n.StateDir, GuardFile)
+	config := filepath.Join(n.StateDir, datadir.GuardFile)
 	if _, err := os.Stat(config); errors.Is(err, fs.ErrNotExist) {
 		<-ctx.Done() // this daemon was started without one
 		return nil
@@ -31,7 +32,7 @@ func (n *node) keepGuard(ctx context.Context) error {
 		return err
 	}
 	return guard.Keep(ctx, n.StateDir, guardCheck, func() error {
-		cmd, err := guard.Start(filepath.Join(e.ProgramsDir(), programs.Guard), config, filepath.Join(n.DataDir, GuardLog))
+		cmd, err := guard.Start(filepath.Join(e.ProgramsDir(), programs.Guard), config, filepath.Join(n.DataDir, datadir.GuardLog))
 		if err != nil {
 			return err
 		}

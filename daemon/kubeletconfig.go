@@ -19,16 +19,15 @@ import (
 	"skein.dev/skein/apiserver/defaulting"
 	"skein.dev/skein/apiserver/kinds"
 	"skein.dev/skein/apiserver/validation"
+	"skein.dev/skein/internal/host/agentdirs"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/credentials"
+	"skein.dev/skein/kubelet/pressure"
 	"skein.dev/skein/kubelet/staticpod"
 )
-
-// lastKubeletConfigFile in the data directory is the kubelet's configuration as it was
-// when it last made sense.
-const lastKubeletConfigFile = "kubelet-config.json"
 
 // ownKubeletSettings returns the kubelet's settings that flags and the mesh decide, and
 // no file can change. A flag that has its default says nothing: a peer keeps the values
@@ -37,7 +36,7 @@ func (c Config) ownKubeletSettings() configfile.Settings {
 	s := configfile.Settings{
 		Port: int32(c.NodePort), ClusterDomain: c.ClusterDomain, CgroupRoot: c.CgroupParent, ContainerRuntimeEndpoint: c.RuntimeEndpoint,
 	}
-	for _, a := range (settings{ServiceCIDRs: c.ServiceCIDRs}).dnsAddresses() {
+	for _, a := range (datadir.Settings{ServiceCIDRs: c.ServiceCIDRs}).DNSAddresses() {
 		s.ClusterDNS = append(s.ClusterDNS, a.String())
 	}
 	if c.ImageHigh != DefaultConfig().ImageHigh {
@@ -77,8 +76,8 @@ func (c Config) readKubeletConfig(file, dropIns string) (k kubeletConfig, err er
 // checkKubeletFiles returns what is wrong with the files that configure the kubelet.
 func (c Config) checkKubeletFiles() error {
 	for _, path := range []string{c.KubeletConfig, c.KubeletConfigDir, c.CredentialConfig, c.CredentialBinDir} {
-		if strings.HasPrefix(filepath.Clean(path)+"/", wellKnownKubeletDir+"/") {
-			return hint.Add(fmt.Errorf("%s: the peer mounts its own directory over %s", path, wellKnownKubeletDir), "copy it to /etc/skein, and name the copy")
+		if strings.HasPrefix(filepath.Clean(path)+"/", agentdirs.WellKnownKubeletDir+"/") {
+			return hint.Add(fmt.Errorf("%s: the peer mounts its own directory over %s", path, agentdirs.WellKnownKubeletDir), "copy it to /etc/skein, and name the copy")
 		}
 	}
 	_, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir)
@@ -146,7 +145,7 @@ func newStaticPodPreparer(ctx context.Context) func(*corev1.Pod) error {
 // files have been spoilt since the last start, that start's settings hold: the guard
 // restarts a daemon unasked, and the mesh must not lose a voter to a typing error.
 func (n *node) loadKubeletSettings(ctx context.Context) (configfile.Settings, error) {
-	last := filepath.Join(n.DataDir, lastKubeletConfigFile)
+	last := filepath.Join(n.DataDir, datadir.LastKubeletConfigFile)
 	k, err := n.readKubeletConfig(n.KubeletConfig, n.KubeletConfigDir)
 	if err != nil {
 		before, lastErr := n.readKubeletConfig(last, "")
@@ -178,4 +177,18 @@ func keepDocument(path string, d configfile.Document) error {
 		return err
 	}
 	return atomicfile.WriteSynced(path, raw, 0o600)
+}
+
+// diskReserve returns how many bytes of a disk must stay free: with less the node has the
+// condition DiskPressure and evicts pods.
+func (c Config) diskReserve(capacity int64) int64 {
+	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // CheckFiles has refused a bad one
+	thresholds, _ := pressure.ListThresholds(&k.settings)
+	var most int64
+	for _, t := range thresholds {
+		if t.Signal == pressure.NodeDisk || t.Signal == pressure.ImageDisk {
+			most = max(most, t.MinAvailable(pressure.Sample{Capacity: capacity}))
+		}
+	}
+	return most
 }

@@ -63,3 +63,14 @@ func TestOnlyTheCommandRefusesASchedulersFileThatIsGone(t *testing.T) {
 		t.Errorf("the command says %v", err)
 	}
 }
+
+func TestDiskReserveFollowsEvictionThresholds(t *testing.T) {
+	c := DefaultConfig()
+	if got := c.diskReserve(100<<30) >> 30; got != 15 {
+		t.Errorf("by default %d GiB of 100 stay free, want 15", got)
+	}
+	c.EvictionHard = []string{"imagefs.available<5%"}
+	if got := c.diskReserve(100<<30) >> 30; got != 5 {
+		t.Errorf("%d GiB of 100 stay free, want 5", got)
+	}
+}

@@ -18,13 +18,14 @@ import (
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/gossip"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // CanLeave returns nil if the mesh could let this peer go now, else why not.
 func (s *Surroundings) CanLeave() error {
 	switch {
 	case s.Gone != nil:
-		return s.Gone.explainGone(member.Name(s.Name))
+		return datadir.ExplainGone(s.Gone, member.Name(s.Name))
 	case len(s.Others) == 0:
 		return hint.Add(
 			fmt.Errorf("%s is the cluster's only peer: nobody could take over", s.Name),
@@ -77,7 +78,7 @@ func (s *Surroundings) Leave(ctx context.Context, c Config, force bool, say func
 	if err := l.leave(ctx); err != nil {
 		return err
 	}
-	if err := (&Farewell{Since: time.Now()}).write(c.DataDir); err != nil {
+	if err := datadir.WriteFarewell(c.DataDir, &datadir.Farewell{Since: time.Now()}); err != nil {
 		return err
 	}
 	return removeLeaveRecord(c.DataDir)

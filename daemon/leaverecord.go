@@ -10,21 +10,15 @@ import (
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/host/datadir"
 )
 
-const (
-	// leaveFile is in the data directory while the peer is taken out of the mesh.
-	leaveFile = "leaving.json"
-	// leaveLock is in the state directory, and locked by the process that does that.
-	leaveLock = "leaving.lock"
-	// leaveCheck is how often the daemon looks for a leave that was cut off.
-	leaveCheck = 3 * time.Second
-)
+// leaveCheck is how often the daemon looks for a leave that was cut off.
+const leaveCheck = 3 * time.Second
 
 // leaveRecord says what a leave has changed in the mesh. Each part is written down
 // before the change: however the process ends that makes them, the daemon finds out
@@ -38,7 +32,7 @@ type leaveRecord struct {
 
 // readLeaveRecord returns the record in dataDir, nil if no leave is under way.
 func readLeaveRecord(dataDir string) (*leaveRecord, error) {
-	raw, err := os.ReadFile(filepath.Join(dataDir, leaveFile))
+	raw, err := os.ReadFile(filepath.Join(dataDir, datadir.LeaveFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil //nolint:nilnil // it stays
 	}
@@ -55,7 +49,7 @@ func readLeaveRecord(dataDir string) (*leaveRecord, error) {
 func (r *leaveRecord) write(dataDir string) error {
 	raw, err := json.Marshal(r)
 	if err == nil {
-		err = replaceFile(filepath.Join(dataDir, leaveFile), raw)
+		err = datadir.ReplaceFile(filepath.Join(dataDir, datadir.LeaveFile), raw)
 	}
 	if err != nil {
 		return fmt.Errorf("write down how far the leave has come: %w", err)
@@ -64,7 +58,7 @@ func (r *leaveRecord) write(dataDir string) error {
 }
 
 func removeLeaveRecord(dataDir string) error {
-	if err := atomicfile.Remove(filepath.Join(dataDir, leaveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := atomicfile.Remove(filepath.Join(dataDir, datadir.LeaveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the record of the leave: %w", err)
 	}
 	return nil
@@ -84,41 +78,18 @@ func keepIn(dataDir string) progressKeeper {
 	}
 }
 
-// errLeaving says that another process takes the peer out of the mesh, or changes its class.
-var errLeaving = errors.New("another `skein leave`, `reset`, `promote` or `demote` is at work")
-
-// lockLeave makes this process the one that takes the peer out of the mesh, or changes its class,
-// until release is called or the process ends.
-func lockLeave(stateDir string) (release func(), err error) {
-	if err := makePrivate(stateDir); err != nil {
-		return nil, err
-	}
-	f, err := os.OpenFile(filepath.Join(stateDir, leaveLock), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("open lock: %w", err)
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		_ = f.Close()
-		if errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, errLeaving
-		}
-		return nil, fmt.Errorf("lock %s: %w", f.Name(), err)
-	}
-	return func() { _ = f.Close() }, nil
-}
-
 // undoneSoon is how long a leave waits for another one to end. The daemon undoes one that was cut
 // off in less, if the mesh is well.
 const undoneSoon = 5 * time.Second
 
-// waitForLeaveLock is lockLeave for whoever says `skein leave` again after Ctrl-C, while the daemon
+// waitForLeaveLock is datadir.Lock for whoever says `skein leave` again after Ctrl-C, while the daemon
 // undoes what the first one has begun.
 func waitForLeaveLock(ctx context.Context, stateDir string) (release func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, undoneSoon)
 	defer cancel()
 	for {
-		release, err = lockLeave(stateDir)
-		if !errors.Is(err, errLeaving) || sleep.For(ctx, 100*time.Millisecond) != nil {
+		release, err = datadir.Lock(stateDir)
+		if !errors.Is(err, datadir.ErrLocked) || sleep.For(ctx, 100*time.Millisecond) != nil {
 			return release, err
 		}
 	}
@@ -143,8 +114,8 @@ func (p *peer) endLeave(ctx context.Context) error {
 	if r, err := readLeaveRecord(p.DataDir); r == nil {
 		return err
 	}
-	release, err := lockLeave(p.StateDir)
-	if errors.Is(err, errLeaving) {
+	release, err := datadir.Lock(p.StateDir)
+	if errors.Is(err, datadir.ErrLocked) {
 		return nil
 	}
 	if err != nil {
@@ -172,7 +143,7 @@ func (p *peer) endLeave(ctx context.Context) error {
 		}); err != nil {
 			return err
 		}
-		if err := (&Farewell{Since: time.Now()}).write(p.DataDir); err != nil {
+		if err := datadir.WriteFarewell(p.DataDir, &datadir.Farewell{Since: time.Now()}); err != nil {
 			return err
 		}
 	} else if err := l.undo(ctx); err != nil {

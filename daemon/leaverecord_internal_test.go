@@ -5,12 +5,14 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"skein.dev/skein/internal/host/datadir"
 )
 
 func TestALeaveWaitsUntilAnotherIsUndone(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		release, err := lockLeave(dir)
+		release, err := datadir.Lock(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -18,7 +20,7 @@ func TestALeaveWaitsUntilAnotherIsUndone(t *testing.T) {
 		if release, err = waitForLeaveLock(t.Context(), dir); err != nil {
 			t.Fatalf("after another had ended: %v", err)
 		}
-		if _, err := waitForLeaveLock(t.Context(), dir); !errors.Is(err, errLeaving) {
+		if _, err := waitForLeaveLock(t.Context(), dir); !errors.Is(err, datadir.ErrLocked) {
 			t.Errorf("while another goes on: %v", err)
 		}
 		release()

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // Local is the peer that this machine holds, as its files tell it. Its daemon
@@ -23,7 +24,7 @@ func LoadLocal(dataDir string) (*Local, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := loadRecord(c.DataDir)
+	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
 		return nil, err
 	}

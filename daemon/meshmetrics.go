@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // meshMetrics tells how the store, membership and roles are, as this peer sees them. It
@@ -60,7 +61,7 @@ func (m meshMetrics) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(name, help string, v float64, labels prometheus.Labels) {
 		ch <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, labels), prometheus.GaugeValue, v)
 	}
-	gauge("apiserver_storage_size_bytes", "Size of the files of this peer's store.", float64(measureFiles(filepath.Join(m.DataDir, raftDir))),
+	gauge("apiserver_storage_size_bytes", "Size of the files of this peer's store.", float64(measureFiles(filepath.Join(m.DataDir, datadir.RaftDir))),
 		prometheus.Labels{"storage_cluster_id": m.keyring.Load().Cluster.ID})
 	m.collectBackups(gauge)
 	states := map[member.State]int{}

@@ -28,6 +28,8 @@ import (
 	"skein.dev/skein/dnsaddon"
 	"skein.dev/skein/engine"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/internal/host/agentdirs"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/internal/host/ingressproc"
 	"skein.dev/skein/internal/host/parts"
@@ -49,8 +51,8 @@ import (
 // components read it through the kits that makeNode is given.
 type node struct {
 	Config
-	recordMu sync.Mutex // held while the record is changed by a daemon that runs
-	record   *record    // identity, cluster-wide settings and last known peers, as on disk
+	recordMu sync.Mutex      // held while the record is changed by a daemon that runs
+	record   *datadir.Record // identity, cluster-wide settings and last known peers, as on disk
 	version  string
 	log      *slog.Logger
 	troubles *troubles       // parts that keep failing, as conditions of the Node
@@ -117,7 +119,7 @@ func (n *node) makeEngine() (err error) {
 // makeNode makes all components of the node but the engine, which must be there. Each gets
 // its access to the cluster from kits of its own.
 func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
-	dnsAddrs := n.record.Settings.dnsAddresses()
+	dnsAddrs := n.record.Settings.DNSAddresses()
 	err := component.IndexPodsByNode(n.informers.Core().V1().Pods().Informer()) // for fencing and the standby's names
 	if err != nil {
 		return err
@@ -159,7 +161,7 @@ func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 	if n.podProbe, err = newPodProbe(n); err != nil {
 		return err
 	}
-	n.agentDirs = bindAgentDirs(ctx, n.Config, n.log)
+	n.agentDirs.kubelet, n.agentDirs.logs, n.agentDirs.links = agentdirs.Bind(ctx, n.DataDir, n.engine, n.log)
 	n.makeLogRecorder()
 	if !n.record.Worker { // its provisioner would need rights over the volumes of all
 		if err := n.makeVolumes(ctx, newKits()); err != nil {
@@ -233,7 +235,7 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 		Kit: kit, NodeIPs: n.listNodeAddresses(), CRIEndpoint: n.engine.Endpoint(),
 		RootDir: n.agentDirs.kubelet, LogDir: n.agentDirs.logs, LogLinksDir: n.agentDirs.links, KeepLogs: n.keepLogs,
 		VitalCgroups: []string{n.CgroupParent + "/daemon", n.CgroupParent + "/guard", n.CgroupParent + "/watchdog"},
-		CgroupRoot:   n.CgroupParent, ClusterDNS: n.record.Settings.dnsAddresses(), ClusterDomain: n.ClusterDomain,
+		CgroupRoot:   n.CgroupParent, ClusterDNS: n.record.Settings.DNSAddresses(), ClusterDomain: n.ClusterDomain,
 		PodCIDRs: n.record.PodCIDRs, Listen: net.JoinHostPort("", strconv.Itoa(n.NodePort)),
 		TLS: n.nodeAPI.serving, ImportImages: n.engine.Import,
 		Authorize: refuseBrowsers(n.nodeAPI.authorize), Limit: n.clients.Limit, Version: n.version, HostPorts: &n.hostPorts, Isolate: n.isolatePod, Labels: n.topologyLabels(),
@@ -365,4 +367,12 @@ func (n *node) followAddresses(ctx context.Context) error {
 // prepareDataPlanes returns the function that runs the ingress's data plane in a process of its own.
 func (n *node) prepareDataPlanes(ctx context.Context) func(context.Context, *os.File) error {
 	return ingressproc.Prepare(ctx, ingressproc.Config{Cgroup: n.CgroupParent + "/ingress", LogLevel: n.LogLevel, Log: n.log})
+}
+
+// agentDirs are directories of the peer under the names by which storage
+// drivers, log shippers and monitoring agents mount them everywhere.
+type agentDirs struct {
+	kubelet string // pods' volumes, and the sockets of plugins
+	logs    string // a directory for each pod
+	links   string // a link for each container
 }

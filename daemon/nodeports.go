@@ -9,16 +9,14 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/apiserver"
+	"skein.dev/skein/internal/host/datadir"
 )
-
-// defaultNodePorts is upstream's range, also that of clusters from before there was a choice.
-const defaultNodePorts = "30000-32767"
 
 const firstUnprivilegedPort = 1024
 
 // nodePorts returns the range of node ports, the zero value if it is none.
 func (c *Config) nodePorts() apiserver.PortRange {
-	r, err := utilnet.ParsePortRange(cmp.Or(c.NodePorts, defaultNodePorts))
+	r, err := utilnet.ParsePortRange(cmp.Or(c.NodePorts, datadir.DefaultNodePorts))
 	if err != nil || r.Base < 1 || r.Size < 1 {
 		return apiserver.PortRange{}
 	}
@@ -30,9 +28,9 @@ func (c *Config) nodePorts() apiserver.PortRange {
 func (c *Config) checkNodePorts() error {
 	r := c.nodePorts()
 	if r == (apiserver.PortRange{}) {
-		return fmt.Errorf("service-node-port-range %q: want two ports like %s", c.NodePorts, defaultNodePorts)
+		return fmt.Errorf("service-node-port-range %q: want two ports like %s", c.NodePorts, datadir.DefaultNodePorts)
 	}
-	if c.NodePorts == defaultNodePorts {
+	if c.NodePorts == datadir.DefaultNodePorts {
 		return nil // who puts the mesh's ports there knows it
 	}
 	for _, p := range (&node{Config: *c}).reservedAddresses().Ports {

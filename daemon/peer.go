@@ -42,6 +42,7 @@ import (
 	"skein.dev/skein/gossip"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/storequota"
@@ -199,8 +200,8 @@ func (p *peer) openStore(context.Context) error {
 		return err
 	}
 	p.store, err = raftstore.Open(raftstore.Config{
-		Dir: filepath.Join(p.DataDir, raftDir), ServerID: p.record.ServerID, Name: p.record.Name,
-		Address: p.ownAddress(), Bootstrap: p.record.First, Declines: p.declinedRoles(),
+		Dir: filepath.Join(p.DataDir, datadir.RaftDir), ServerID: p.record.ServerID, Name: p.record.Name,
+		Address: p.machine().Address(), Bootstrap: p.record.First, Declines: p.declinedRoles(),
 		Raft:    throughTunnels(l.raftNetwork(p.port, link.Raft), p.tunnels, link.Raft),
 		PeerRPC: throughTunnels(l.raftNetwork(p.port, link.Peer), p.tunnels, link.Peer), WitnessKeys: p.listWitnessKeys,
 		Log: p.log.With("component", "store"), OnTrial: func() bool { return !p.programKept.Load() },
@@ -212,11 +213,6 @@ func (p *peer) openStore(context.Context) error {
 	// Of a cluster that exists an empty replica knows no pod. Acted upon, that would end all.
 	p.replicaWasEmpty = !p.record.First && p.store.Incarnation() == ""
 	return nil
-}
-
-// ownAddress returns host:port at which other peers dial this one.
-func (p *peer) ownAddress() string {
-	return net.JoinHostPort(p.Addresses[0].String(), strconv.Itoa(p.Port))
 }
 
 // makeGossip makes the membership protocol. It begins with the peers that were last known
@@ -244,7 +240,7 @@ func (p *peer) makeGossip(context.Context) error {
 func (p *peer) makeAPI(context.Context) error {
 	var err error
 	log, own := p.log.With("component", "apiserver"), metrics.New(p.version)
-	tokens := &joinTokens{keyring: p.keyring, store: p.store, at: p.ownAddress(), port: p.Port}
+	tokens := &joinTokens{keyring: p.keyring, store: p.store, at: p.machine().Address(), port: p.Port}
 	join := &joinServer{
 		self: p.record.Name, keyring: p.keyring, settings: p.record.Settings, store: p.store, level: p.usedLevel, tokens: tokens,
 		members: p.pool, slots: make(chan struct{}, maxJoins), log: p.log.With("component", "join"),
@@ -288,7 +284,7 @@ func (p *peer) makeAPI(context.Context) error {
 		MaxReads: p.API.MaxReads, MaxWrites: p.API.MaxWrites, RequestTimeout: p.API.RequestTimeout,
 		ShutdownDelay: p.API.ShutdownDelay, GoawayChance: p.API.GoawayChance, HSTS: p.API.HSTS, Profiling: p.API.Profiling,
 		Endpoints: p.membership.apiEndpoints, EndpointsChanged: p.pool.Changed, Members: p.pool, Known: p.knowClient, Log: log,
-		DNS: apiserver.DNS{Addresses: p.record.Settings.dnsAddresses(), Machines: p.membership.nodeAddresses}, MetricsServices: p.metricsServices(),
+		DNS: apiserver.DNS{Addresses: p.record.Settings.DNSAddresses(), Machines: p.membership.nodeAddresses}, MetricsServices: p.metricsServices(),
 		Metrics: metrics.Group{own.Group(), meshMetrics{p}, p.ingressMetrics},
 	})
 	if err != nil {

@@ -26,6 +26,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/guard"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/kubelet/spec"
 	"skein.dev/skein/link"
 )
@@ -321,6 +322,6 @@ func (p *peer) saveLeasePeers(all []*v1alpha1.Peer) error {
 
 // hasWatchdog reports whether a guard started this daemon that has a watchdog: older ones do not.
 func (c Config) hasWatchdog() bool {
-	g, err := guard.Load(filepath.Join(c.StateDir, GuardFile))
+	g, err := guard.Load(filepath.Join(c.StateDir, datadir.GuardFile))
 	return err == nil && g.Watchdog != nil
 }

@@ -15,6 +15,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/link/presence"
 	"skein.dev/skein/network"
@@ -24,13 +25,13 @@ import (
 // join it, and the part that lets it through the machine's firewall.
 func (n *node) makeNetwork() (err error) {
 	c := network.Config{
-		Peer: n.record.Name, Peers: n.feed, Addresses: n.Addresses, ClusterCIDRs: n.ClusterCIDRs, Local: n.record.Settings.dnsAddresses(),
+		Peer: n.record.Name, Peers: n.feed, Addresses: n.Addresses, ClusterCIDRs: n.ClusterCIDRs, Local: n.record.Settings.DNSAddresses(),
 		Overlay: network.Overlay(n.Overlay), ReportMTU: func(mtu int) { n.uplink.change(func(u *presence.Uplink) { u.MTU = int32(mtu) }) },
-		CNI:             &network.CNIConfig{Dir: n.engine.CNIConfDir(), Version: n.engine.CNIVersion(), Ranges: n.record.PodCIDRs, DataDir: filepath.Join(n.DataDir, networkDir)},
+		CNI:             &network.CNIConfig{Dir: n.engine.CNIConfDir(), Version: n.engine.CNIVersion(), Ranges: n.record.PodCIDRs, DataDir: filepath.Join(n.DataDir, datadir.NetworkDir)},
 		ReplicaVerified: n.replicaVerified, Log: n.log.With("component", "network"), Datapath: n.datapath, ServiceCIDRs: n.ServiceCIDRs,
 	}
 	if c.Overlay == network.OverlayWireGuard {
-		if c.WireGuardKey, err = network.EnsureWireGuardKey(filepath.Join(n.DataDir, wireGuardKeyFile)); err != nil {
+		if c.WireGuardKey, err = network.EnsureWireGuardKey(filepath.Join(n.DataDir, datadir.WireGuardKeyFile)); err != nil {
 			return parts.Fatal(err)
 		}
 		n.uplink.change(func(u *presence.Uplink) { u.WireGuardKey = c.WireGuardKey.String() })

@@ -66,7 +66,7 @@ func TestAJoinerWithoutWireGuardIsToldBeforeItIsAdmitted(t *testing.T) {
 	mesh := DefaultConfig()
 	mesh.Overlay = string(network.OverlayWireGuard)
 	j := &joiner{Config: DefaultConfig()}
-	err := j.judgeSettings(mesh.sharedSettings().encode())
+	err := j.judgeSettings(mesh.sharedSettings().Encode())
 	if err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(strings.Join(hint.Of(err), ""), "modprobe wireguard") {
 		t.Errorf("got %v with the hints %q", err, hint.Of(err))
 	}

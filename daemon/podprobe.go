@@ -7,7 +7,7 @@ func newPodProbe(n *node) (*podprobe.Probe, error) {
 	return podprobe.New(podprobe.Config{
 		Cluster: podprobe.Cluster{
 			Name: n.record.Name, PodCIDRs: n.record.PodCIDRs, ClusterCIDRs: n.ClusterCIDRs,
-			DNS: n.record.Settings.dnsAddresses(), Domain: n.ClusterDomain,
+			DNS: n.record.Settings.DNSAddresses(), Domain: n.ClusterDomain,
 			APIPort: uint16(n.Port), GuardPort: uint16(n.GuardPort), NoMasquerade: n.datapath.NoNftables,
 		},
 		Off: !n.PodProbe, Version: n.version, Network: n.network, Peers: n.feed, View: n.view,

@@ -23,6 +23,7 @@ import (
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/noproxy"
 )
@@ -35,13 +36,13 @@ func LoadConfig(dataDir string) (Config, error) {
 		return Config{}, fmt.Errorf("resolve data directory: %w", err)
 	}
 	c := DefaultConfig()
-	r, err := loadRecord(dataDir)
+	r, err := datadir.LoadRecord(dataDir)
 	if err != nil {
 		return c, err
 	}
 	fs := pflag.NewFlagSet("config", pflag.ContinueOnError)
 	c.AddFlags(fs)
-	if err := LoadFile(ConfigPath(dataDir), fs); err != nil {
+	if err := LoadFile(datadir.ConfigPath(dataDir), fs); err != nil {
 		return c, err
 	}
 	c.DataDir, c.worker = dataDir, r.Worker
@@ -57,11 +58,11 @@ func FindPeer(dataDir string) (Config, error) {
 	if err != nil {
 		return c, fmt.Errorf("resolve data directory: %w", err)
 	}
-	r, err := loadRecord(dataDir)
+	r, err := datadir.LoadRecord(dataDir)
 	if err != nil {
 		return c, err
 	}
-	keys, err := readKeys(ConfigPath(dataDir))
+	keys, err := readKeys(datadir.ConfigPath(dataDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return c, err
 	}
@@ -146,7 +147,7 @@ func (c *Config) Preview(flags *pflag.FlagSet) error {
 			return hint.Add(fmt.Errorf("%s %s: it is %s, and stays so: %s", name, f.Value, is, reasons[name]), "leave it out; only a new peer can have another")
 		}
 	}
-	if err := LoadFile(ConfigPath(kept.DataDir), flags); err != nil {
+	if err := LoadFile(datadir.ConfigPath(kept.DataDir), flags); err != nil {
 		return err
 	}
 	c.DataDir, c.worker = kept.DataDir, kept.worker
@@ -169,11 +170,11 @@ type Launch struct {
 // skein program: programs, directories, containerd's configuration. It may
 // run while an older peer does.
 func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
-	if err := CheckMember(c.DataDir, member.Name(c.Name)); err != nil {
+	if err := datadir.CheckMember(c.DataDir, member.Name(c.Name)); err != nil {
 		return nil, err
 	}
 	for _, dir := range []string{c.DataDir, c.StateDir} {
-		if err := makePrivate(dir); err != nil {
+		if err := datadir.MakePrivate(dir); err != nil {
 			return nil, err
 		}
 	}
@@ -195,11 +196,11 @@ func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
 			StateDir: c.StateDir,
 			Daemon: guard.Command{
 				Path: exe, Argv: []string{"skein", "daemon", "--data-dir", c.DataDir},
-				Env: disableProfiling(filterEnv(os.Environ())), Log: filepath.Join(c.DataDir, LogFile), Cgroup: c.CgroupParent + "/daemon",
+				Env: disableProfiling(filterEnv(os.Environ())), Log: filepath.Join(c.DataDir, datadir.LogFile), Cgroup: c.CgroupParent + "/daemon",
 			},
 			Listen: net.JoinHostPort("", strconv.Itoa(c.GuardPort)),
 			Cert:   keys.Path(own), Key: keys.Path(own), Pool: keys.CAPath(identity.Peers),
-			Incarnation: filepath.Join(c.StateDir, incarnationFile),
+			Incarnation: filepath.Join(c.StateDir, datadir.IncarnationFile),
 			Cgroup:      c.CgroupParent + "/guard",
 		},
 	}
@@ -212,7 +213,7 @@ func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
 		return nil, err
 	}
 	l.Config.Watchdog = &guard.Command{
-		Path: l.Guard, Argv: []string{programs.Guard, guard.WatchdogArg, filepath.Join(c.StateDir, GuardFile)},
+		Path: l.Guard, Argv: []string{programs.Guard, guard.WatchdogArg, filepath.Join(c.StateDir, datadir.GuardFile)},
 		Env: []string{}, Cgroup: c.CgroupParent + "/watchdog",
 	}
 	if e.Embedded() {
@@ -229,23 +230,23 @@ func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
 }
 
 // describeOwnNetwork returns what neither the daemon nor containerd may ask an HTTP proxy for.
-func describeOwnNetwork(s settings) noproxy.Cluster {
+func describeOwnNetwork(s datadir.Settings) noproxy.Cluster {
 	return noproxy.Cluster{Domain: s.ClusterDomain, Ranges: slices.Concat(s.ClusterCIDRs, s.ServiceCIDRs)}
 }
 
 // standBy has the guard keep the cluster DNS answering while the daemon is away.
 func (l *Launch) standBy(c Config, exe string) error {
-	r, err := loadRecord(c.DataDir)
+	r, err := datadir.LoadRecord(c.DataDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // no peer yet: its addresses are not known
 	}
 	if err != nil {
 		return err
 	}
-	l.Config.Sockets = dnsSockets(r.Settings)
+	l.Config.Sockets = dnsSockets(settings{r.Settings})
 	l.Config.Standby = &guard.Command{
 		Path: exe, Argv: []string{"skein", "standby", "--data-dir", c.DataDir},
-		Env: l.Config.Daemon.Env, Log: filepath.Join(c.DataDir, StandbyLog), Cgroup: c.CgroupParent + "/standby",
+		Env: l.Config.Daemon.Env, Log: filepath.Join(c.DataDir, datadir.StandbyLog), Cgroup: c.CgroupParent + "/standby",
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"skein.dev/skein/engine/programs"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 func TestTheGuardIsToldWhereTheIncarnationIs(t *testing.T) {
@@ -26,7 +27,7 @@ func TestTheGuardIsToldWhereTheIncarnationIs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := filepath.Join(c.StateDir, incarnationFile); l.Config.Incarnation != want {
+	if want := filepath.Join(c.StateDir, datadir.IncarnationFile); l.Config.Incarnation != want {
 		t.Errorf("guard reads the incarnation from %q, want %q, where the daemon writes it", l.Config.Incarnation, want)
 	}
 }

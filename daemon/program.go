@@ -18,6 +18,7 @@ import (
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore"
 	"skein.dev/skein/raftstore/fsm"
@@ -63,7 +64,7 @@ func (p *peer) usedLevel() uint32 { return p.store.Status().FeatureLevel }
 // findProgramPath returns the file from which this machine starts its peer. This process may run
 // from another, which is being tried.
 func (p *peer) findProgramPath() (string, error) {
-	cfg, err := guard.Load(filepath.Join(p.StateDir, GuardFile))
+	cfg, err := guard.Load(filepath.Join(p.StateDir, datadir.GuardFile))
 	if err == nil {
 		return cfg.Daemon.Path, nil
 	}
@@ -83,7 +84,7 @@ func (p *peer) runsInstalledProgram() bool {
 	if err != nil {
 		return false
 	}
-	same, err := isSameFile(path, "/proc/self/exe")
+	same, err := datadir.IsSameFile(path, "/proc/self/exe")
 	return err == nil && same
 }
 
@@ -234,7 +235,7 @@ func (n *node) renewPrograms(ctx context.Context, pid int, upgraded bool) error 
 	if err != nil {
 		return err
 	}
-	if err := made.Config.Save(filepath.Join(n.StateDir, GuardFile)); err != nil {
+	if err := made.Config.Save(filepath.Join(n.StateDir, datadir.GuardFile)); err != nil {
 		return err
 	}
 	n.log.InfoContext(ctx, "the guard is replaced by that of this program")

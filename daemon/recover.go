@@ -14,6 +14,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/raftstore"
 )
@@ -118,10 +119,6 @@ func (r *Recovery) String() string {
 	return out
 }
 
-// recoverFile in the data directory has the daemon go on alone at its next start, as the
-// incarnation that it names.
-const recoverFile = "recover.json"
-
 // RequestRecovery has the next start of the peer, which must not run, make it the only voter
 // of a new incarnation of its mesh.
 func RequestRecovery(c Config) error {
@@ -131,7 +128,7 @@ func RequestRecovery(c Config) error {
 	}
 	raw, err := json.Marshal(keyring.Cluster.Recovered())
 	if err == nil {
-		err = replaceFile(filepath.Join(c.DataDir, recoverFile), raw)
+		err = datadir.ReplaceFile(filepath.Join(c.DataDir, datadir.RecoverFile), raw)
 	}
 	if err != nil {
 		return fmt.Errorf("write down that the mesh is to be recovered: %w", err)
@@ -142,8 +139,8 @@ func RequestRecovery(c Config) error {
 // carryOutRecovery does what RequestRecovery asked for, if it did. The other peers refuse
 // this one once its keyring names the new incarnation, so that comes after the new state
 // and before anybody is spoken to. A daemon that is killed in between does it again.
-func carryOutRecovery(c Config, r *record, keyring *identity.Keyring) error {
-	path := filepath.Join(c.DataDir, recoverFile)
+func carryOutRecovery(c Config, r *datadir.Record, keyring *identity.Keyring) error {
+	path := filepath.Join(c.DataDir, datadir.RecoverFile)
 	raw, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -155,7 +152,7 @@ func carryOutRecovery(c Config, r *record, keyring *identity.Keyring) error {
 	if err != nil {
 		return fmt.Errorf("read how the mesh is to be recovered: %w", err)
 	}
-	if _, err := raftstore.Recover(raftstore.Config{Dir: filepath.Join(c.DataDir, raftDir), ServerID: r.ServerID, Name: r.Name}, next.Incarnation); err != nil {
+	if _, err := raftstore.Recover(raftstore.Config{Dir: filepath.Join(c.DataDir, datadir.RaftDir), ServerID: r.ServerID, Name: r.Name}, next.Incarnation); err != nil {
 		return parts.Fatal(errors.Join(fmt.Errorf("recover the mesh from this peer: nothing was changed: %w", err), atomicfile.Remove(path)))
 	}
 	if err := c.keyringDir().SetCluster(next); err != nil {

@@ -18,6 +18,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/noproxy"
 	"skein.dev/skein/raftstore"
@@ -35,7 +36,7 @@ var errBeginsAnew = errors.New("the peer begins anew as another server of the st
 func (p *peer) rejoinAsNewServer(ctx context.Context, lost error) error {
 	others := p.askVoters(ctx)
 	if others == nil {
-		return p.acceptLoss(filepath.Join(p.DataDir, raftDir), lost)
+		return p.acceptLoss(filepath.Join(p.DataDir, datadir.RaftDir), lost)
 	}
 	if err := p.becomeNewServer(ctx); err != nil {
 		return fmt.Errorf("%w; come back as a new server: %w; go on alone: %w", lost, err, others)
@@ -55,8 +56,8 @@ func (p *peer) becomeNewServer(ctx context.Context) error {
 
 // switchServer has announce tell the mesh of the next server that r names, sets the data of the
 // present one aside, and makes r that of the next.
-func switchServer(ctx context.Context, dataDir string, r *record, announce func(context.Context, member.ServerID) error) error {
-	dir, now := filepath.Join(dataDir, raftDir), *r
+func switchServer(ctx context.Context, dataDir string, r *datadir.Record, announce func(context.Context, member.ServerID) error) error {
+	dir, now := filepath.Join(dataDir, datadir.RaftDir), *r
 	if err := raftstore.Prepare(dir, now.Next); err != nil {
 		return err
 	}
@@ -67,7 +68,7 @@ func switchServer(ctx context.Context, dataDir string, r *record, announce func(
 		return err
 	}
 	now.ServerID, now.First, now.Next = now.Next, false, ""
-	if err := now.write(dataDir); err != nil {
+	if err := now.Write(dataDir); err != nil {
 		return err
 	}
 	*r = now
@@ -82,8 +83,8 @@ func (p *peer) recordNextServer() error {
 		return nil
 	}
 	now := *p.record
-	now.Next = newServerID()
-	if err := now.write(p.DataDir); err != nil {
+	now.Next = datadir.NewServerID()
+	if err := now.Write(p.DataDir); err != nil {
 		return err
 	}
 	p.record.Next = now.Next
@@ -126,14 +127,10 @@ func (p *peer) configForPeer(other identity.PeerAddress) *rest.Config {
 	})
 }
 
-// acceptFile in the data directory says that the only voter of a cluster may go
-// on without its newest writes.
-const acceptFile = "accept-loss"
-
 // acceptLoss goes on with what is left of the only voter's data, if
 // the operator has said so, and else says what can be done.
 func (p *peer) acceptLoss(dir string, lost error) error {
-	accept := filepath.Join(p.DataDir, acceptFile)
+	accept := filepath.Join(p.DataDir, datadir.AcceptFile)
 	remedy := "put back " + dir + " (is its disk mounted?) and say `skein start`; " + adviseWithoutData(p.record.Seeds)
 	if errors.Is(lost, raftstore.ErrDamaged) {
 		if _, err := os.Stat(accept); err == nil {
@@ -209,7 +206,7 @@ func (p *peer) saveSeeds(all []*v1alpha1.Peer) error {
 	if now.Next == p.record.Next && slices.Equal(now.Seeds, p.record.Seeds) {
 		return nil
 	}
-	if err := now.write(p.DataDir); err != nil {
+	if err := now.Write(p.DataDir); err != nil {
 		return err
 	}
 	p.record.Seeds, p.record.Next = now.Seeds, now.Next

@@ -7,16 +7,17 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/raftstore"
 	"skein.dev/skein/raftstore/storetest"
 )
 
 // The process may end at any moment after the data turned out to be wrong.
 func TestThatAPeerMustBecomeAnotherServerIsKeptUntilTheMeshWorksWithIt(t *testing.T) {
-	p := &peer{node: node{Config: Config{DataDir: t.TempDir()}, record: &record{Name: "a", ServerID: "old"}}}
+	p := &peer{node: node{Config: Config{DataDir: t.TempDir()}, record: &datadir.Record{Name: "a", ServerID: "old"}}}
 	next := func() string {
 		t.Helper()
-		r, err := loadRecord(p.DataDir)
+		r, err := datadir.LoadRecord(p.DataDir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +46,7 @@ func TestThatAPeerMustBecomeAnotherServerIsKeptUntilTheMeshWorksWithIt(t *testin
 }
 
 func TestTheOnlyVoterWithoutItsDataNamesThePeerThatHasACopy(t *testing.T) {
-	p := &peer{node: node{Config: Config{DataDir: t.TempDir()}, record: &record{Seeds: []identity.PeerAddress{{Name: "second"}}}}}
+	p := &peer{node: node{Config: Config{DataDir: t.TempDir()}, record: &datadir.Record{Seeds: []identity.PeerAddress{{Name: "second"}}}}}
 	advice := strings.Join(hint.Of(p.acceptLoss("raft", raftstore.ErrLost)), "; ")
 	if !strings.Contains(advice, "`skein recover` on second") || strings.Contains(advice, "reset") {
 		t.Errorf("got the advice %q, want to recover on the other peer", advice)

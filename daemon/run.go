@@ -11,6 +11,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore"
@@ -38,18 +39,20 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 	if err != nil {
 		return parts.Fatal(err)
 	}
-	r, err := loadRecord(c.DataDir)
+	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
 		return parts.Fatal(err)
 	}
-	if err := CheckMember(c.DataDir, r.Name); err != nil {
+	if err := datadir.CheckMember(c.DataDir, r.Name); err != nil {
 		return err
 	}
 	if err := describeOwnNetwork(r.Settings).ExtendOwnEnv(); err != nil {
 		return err
 	}
-	if err := r.chooseAddresses(&c); err != nil {
-		return err
+	if c.foundAddresses {
+		if c.Addresses, err = r.ChooseAddresses(c.DataDir); err != nil {
+			return err
+		}
 	}
 	if r.Worker {
 		return runWorker(ctx, c, r, version, log)
@@ -66,7 +69,7 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 	}
 	live := newLiveKeyring(keyring)
 	certs := &certificates{config: c, record: r, keyring: live, log: log.With("component", "certificates")}
-	r.Settings.overrideFlags(&c)
+	c.adoptSettings(r.Settings)
 	p := &peer{
 		node:    node{Config: c, record: r, version: version, log: log, troubles: newTroubles()},
 		keyring: live, certs: certs, links: &link.Links{},
@@ -188,12 +191,9 @@ func (n *node) replaceEngine(ctx context.Context) {
 
 // writeIncarnation writes the file from which the guard tells other peers the incarnation.
 func (n *node) writeIncarnation(incarnation string) error {
-	path := filepath.Join(n.StateDir, incarnationFile)
+	path := filepath.Join(n.StateDir, datadir.IncarnationFile)
 	if err := atomicfile.Write(path, []byte(incarnation), 0o600); err != nil {
 		return fmt.Errorf("write incarnation: %w", err)
 	}
 	return nil
 }
-
-// incarnationFile is in the state directory.
-const incarnationFile = "incarnation"

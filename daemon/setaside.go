@@ -12,6 +12,8 @@ import (
 
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/host/teardown"
 	"skein.dev/skein/internal/setaside"
 )
 
@@ -24,7 +26,7 @@ func setAsidePart(n *node) Part {
 	return Part{Name: "set-aside", Run: func(ctx context.Context) error {
 		keeper := setaside.New(n.DataDir)
 		for wait := time.Second; sleep.For(ctx, wait) == nil; wait = min(2*wait, setAsidePeriod) {
-			lowDisk := isDiskLow(filepath.Join(n.DataDir, raftDir))
+			lowDisk := isDiskLow(filepath.Join(n.DataDir, datadir.RaftDir))
 			if keeper.Look() && isHealthyMember(ctx, n) {
 				deleted, err := keeper.Expire(wait, lowDisk)
 				if len(deleted) > 0 {
@@ -64,7 +66,7 @@ func describeSetAside(folders []string, dataDir string, now time.Time) corev1.No
 	}
 	if len(folders) > 0 {
 		c.Status, c.Reason = corev1.ConditionTrue, "KeptForSomeDays"
-		c.Message = fmt.Sprintf("earlier stores or keys are set aside in %s, and are deleted unless you move them away (docs/recovery.md): %s", dataDir, joinSome(folders))
+		c.Message = fmt.Sprintf("earlier stores or keys are set aside in %s, and are deleted unless you move them away (docs/recovery.md): %s", dataDir, teardown.JoinSome(folders))
 	}
 	return c
 }

@@ -8,6 +8,7 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/raftstore"
 )
 
@@ -88,14 +89,14 @@ func (s *Sibling) Join(ctx context.Context) error {
 	if err := s.checkRecorded(ctx); err != nil {
 		return err
 	}
-	r, err := loadRecord(s.config.DataDir)
+	r, err := datadir.LoadRecord(s.config.DataDir)
 	if err != nil {
 		return err
 	}
 	if r.Joins == nil {
 		// The sibling first. If nothing follows, it has a server on record that nobody is, as it had before.
-		r.Next, r.Joins, r.Seeds = newServerID(), &s.mesh.cluster, []identity.PeerAddress{s.mesh.at}
-		if err := raftstore.Prepare(filepath.Join(s.config.DataDir, raftDir), r.Next); err != nil {
+		r.Next, r.Joins, r.Seeds = datadir.NewServerID(), &s.mesh.cluster, []identity.PeerAddress{s.mesh.at}
+		if err := raftstore.Prepare(filepath.Join(s.config.DataDir, datadir.RaftDir), r.Next); err != nil {
 			return err
 		}
 		asking, cancel := context.WithTimeout(ctx, helpWithin)
@@ -103,7 +104,7 @@ func (s *Sibling) Join(ctx context.Context) error {
 		if err := recordServer(asking, s.peers, string(r.Name), r.Next); err != nil {
 			return err
 		}
-		if err := r.write(s.config.DataDir); err != nil {
+		if err := r.Write(s.config.DataDir); err != nil {
 			return err
 		}
 	}
@@ -112,16 +113,16 @@ func (s *Sibling) Join(ctx context.Context) error {
 
 // finishSiblingJoin does the steps of [Sibling.Join] that are left once r names the sibling. They need
 // no other peer, and each can be repeated.
-func finishSiblingJoin(c Config, r *record) error {
+func finishSiblingJoin(c Config, r *datadir.Record) error {
 	if r.Joins == nil {
 		return nil
 	}
-	if err := raftstore.Create(filepath.Join(c.DataDir, raftDir), r.Next); err != nil {
+	if err := raftstore.Create(filepath.Join(c.DataDir, datadir.RaftDir), r.Next); err != nil {
 		return err
 	}
 	if err := c.keyringDir().SetCluster(*r.Joins); err != nil {
 		return err
 	}
 	r.ServerID, r.First, r.Next, r.Joins = r.Next, false, "", nil
-	return r.write(c.DataDir)
+	return r.Write(c.DataDir)
 }

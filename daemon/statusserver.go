@@ -20,6 +20,7 @@ import (
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/backup"
 	"skein.dev/skein/gossip"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/storequota"
 	"skein.dev/skein/raftstore"
 )
@@ -195,7 +196,7 @@ func describeStore(row *status.Peer, id member.ServerID, conditions map[member.S
 		row.LogEnd = &c.LogEnd
 	}
 	if c.Dir != "" {
-		row.Log = filepath.Join(strings.TrimSuffix(c.Dir, raftDir), LogFile)
+		row.Log = filepath.Join(strings.TrimSuffix(c.Dir, datadir.RaftDir), datadir.LogFile)
 	}
 	if c.Size > 0 || c.Full || c.DiskError != "" {
 		row.Disk = &status.Disk{FreeBytes: c.Free, SizeBytes: c.Size, Full: c.Full, Error: c.DiskError}

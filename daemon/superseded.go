@@ -11,6 +11,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // errSuperseded ends a daemon whose mesh was recovered without this peer. The next start
@@ -94,7 +95,7 @@ func (p *peer) joinRecoveredMesh(ctx context.Context, r *recoveredMesh) error {
 		return err
 	}
 	p.log.WarnContext(ctx, "the mesh was recovered without this peer, which joins it as a new server; its old data are kept",
-		"in", r.at.Name, "incarnation", r.cluster.Incarnation, "oldData", raftDir+"/lost")
+		"in", r.at.Name, "incarnation", r.cluster.Incarnation, "oldData", datadir.RaftDir+"/lost")
 	return p.keyringDir().SetCluster(r.cluster)
 }
 

@@ -14,6 +14,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/noproxy"
 )
 
@@ -38,7 +39,7 @@ func meshStatus(ctx context.Context, client kubernetes.Interface) (*status.Mesh,
 type Surroundings struct {
 	Name string
 	// Gone is set if the peer is no member of the mesh any more.
-	Gone *Farewell
+	Gone *datadir.Farewell
 	// Others are the names of the other peers, as this one last knew them.
 	Others []string
 	// Here is what the peer itself says of the mesh, nil if it does not answer.
@@ -51,12 +52,12 @@ type Surroundings struct {
 
 // LookAround asks the peer that c describes and all others.
 func LookAround(ctx context.Context, c Config) (*Surroundings, error) {
-	r, err := loadRecord(c.DataDir)
+	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
 		return nil, err
 	}
 	s := &Surroundings{Name: string(r.Name)}
-	if s.Gone, err = ReadFarewell(c.DataDir); err != nil || s.Gone != nil {
+	if s.Gone, err = datadir.ReadFarewell(c.DataDir); err != nil || s.Gone != nil {
 		return s, err
 	}
 	for _, other := range r.Seeds {
@@ -77,7 +78,7 @@ func LookAround(ctx context.Context, c Config) (*Surroundings, error) {
 	s.askOthers(ctx, cfg, r.Seeds)
 	s.Here = <-here
 	if isReplaced(s.There, r.Name, r.ServerID, r.Next) {
-		s.Gone = &Farewell{Since: time.Now(), Removed: true}
+		s.Gone = &datadir.Farewell{Since: time.Now(), Removed: true}
 	}
 	return s, nil
 }

@@ -14,6 +14,7 @@ import (
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/noproxy"
 )
 
@@ -35,7 +36,7 @@ type survivor struct {
 }
 
 func loadSurvivor(c Config) (*survivor, error) {
-	r, err := loadRecord(c.DataDir)
+	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
 		return nil, err
 	}

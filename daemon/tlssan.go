@@ -17,6 +17,7 @@ import (
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // The cluster has one list of further names for the API's certificate, the setting tls-san. A peer's
@@ -114,7 +115,7 @@ func (k *sanKeeper) followSetting(ctx context.Context) error {
 		if view.Get(key) == nil {
 			continue // a new cluster's first peer has its flag's names before the setting does
 		}
-		k.changeRecord(ctx, func(r *record) { r.SANs = setting.FindSANs(view) })
+		k.changeRecord(ctx, func(r *datadir.Record) { r.SANs = setting.FindSANs(view) })
 		if err := k.certs.renewDue(ctx); err != nil {
 			return fmt.Errorf("put tls-san into the API's certificate: %w", err)
 		}
@@ -143,7 +144,7 @@ func (k *sanKeeper) addFlag(ctx context.Context) error {
 		}
 	}
 	if !slices.Equal(given, added) {
-		k.changeRecord(ctx, func(r *record) { r.AddedSANs = given })
+		k.changeRecord(ctx, func(r *datadir.Record) { r.AddedSANs = given })
 	}
 	<-ctx.Done()
 	return nil
@@ -176,13 +177,13 @@ func (k *sanKeeper) tryToAdd(ctx context.Context, fresh setting.SANs) (refused, 
 }
 
 // changeRecord changes and saves the record, from which certificates are made, also at a start before there is a store.
-func (k *sanKeeper) changeRecord(ctx context.Context, change func(*record)) {
+func (k *sanKeeper) changeRecord(ctx context.Context, change func(*datadir.Record)) {
 	k.certs.renewing.Lock()
 	defer k.certs.renewing.Unlock()
 	k.recordMu.Lock()
 	defer k.recordMu.Unlock()
 	change(k.certs.record)
-	if err := k.certs.record.write(k.certs.config.DataDir); err != nil { // the next start finds it in the store
+	if err := k.certs.record.Write(k.certs.config.DataDir); err != nil { // the next start finds it in the store
 		k.log.WarnContext(ctx, "cannot save the names of the API's certificate", "err", err)
 	}
 }

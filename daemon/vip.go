@@ -162,7 +162,7 @@ func (p *peer) saveVIP(ctx context.Context, vip netip.Addr) bool {
 		return false
 	}
 	p.record.VIP = vip
-	if err := p.record.write(p.DataDir); err != nil { // the next start finds it in the store
+	if err := p.record.Write(p.DataDir); err != nil { // the next start finds it in the store
 		p.log.WarnContext(ctx, "the virtual address of the API was not saved", "err", err)
 	}
 	return true

@@ -20,6 +20,7 @@ import (
 	"skein.dev/skein/api/peerid"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore"
@@ -98,7 +99,7 @@ func (w *witness) run(ctx context.Context) error {
 		Self: id, Certificate: func() (*tls.Certificate, error) { return &cert, nil }, Roots: x509.NewCertPool, Mesh: func() link.Mesh { return mesh },
 	}
 	s, err := raftstore.Open(raftstore.Config{
-		Dir: filepath.Join(w.dataDir, raftDir), ServerID: id, Name: w.state.Name, Address: "tunnel",
+		Dir: filepath.Join(w.dataDir, datadir.RaftDir), ServerID: id, Name: w.state.Name, Address: "tunnel",
 		Raft: w.raftNetwork(link.Raft), PeerRPC: w.raftNetwork(link.Peer), Log: w.log.With("component", "store"),
 		ListReached: w.tunnels.ListOpen,
 	})

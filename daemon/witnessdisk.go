@@ -12,11 +12,12 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore"
 )
 
-// witnessFile has a witnessState. Beside it a witness's data directory holds raftDir.
+// witnessFile has a witnessState. Beside it a witness's data directory holds datadir.RaftDir.
 const witnessFile = "witness.json"
 
 // witnessState is who a witness is, and what it knows of its mesh.
@@ -49,7 +50,7 @@ func loadWitness(dataDir string) (s witnessState, err error) {
 func (s witnessState) write(dataDir string) error {
 	raw, err := json.Marshal(s)
 	if err == nil {
-		err = replaceFile(filepath.Join(dataDir, witnessFile), raw)
+		err = datadir.ReplaceFile(filepath.Join(dataDir, witnessFile), raw)
 	}
 	if err != nil {
 		return fmt.Errorf("write witness: %w", err)
@@ -64,7 +65,7 @@ func (s *witnessState) joinMesh(ctx context.Context, c WitnessConfig) error {
 	if c.Address == "" {
 		return hint.Add(fmt.Errorf("data directory %s: it holds no witness", c.DataDir), "`skein witness ADDRESS --token-file FILE` joins a mesh")
 	}
-	if _, err := loadRecord(c.DataDir); err == nil {
+	if _, err := datadir.LoadRecord(c.DataDir); err == nil {
 		return hint.Add(fmt.Errorf("data directory %s: it holds a peer", c.DataDir), "a witness belongs on a third machine")
 	}
 	text, err := c.ReadToken()
@@ -89,10 +90,10 @@ func (s *witnessState) joinMesh(ctx context.Context, c WitnessConfig) error {
 	}
 	fingerprint, err := s.Pair.Fingerprint()
 	if err == nil {
-		err = makePrivate(c.DataDir)
+		err = datadir.MakePrivate(c.DataDir)
 	}
 	if err == nil {
-		err = errors.Join(s.write(c.DataDir), raftstore.Create(filepath.Join(c.DataDir, raftDir), identity.WitnessID(fingerprint)))
+		err = errors.Join(s.write(c.DataDir), raftstore.Create(filepath.Join(c.DataDir, datadir.RaftDir), identity.WitnessID(fingerprint)))
 	}
 	if err != nil {
 		return err

@@ -28,6 +28,7 @@ import (
 	"skein.dev/skein/engine"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/heap"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/kubelet"
@@ -57,12 +58,12 @@ type worker struct {
 }
 
 // runWorker runs the worker that r describes until ctx ends.
-func runWorker(ctx context.Context, c Config, r *record, version string, log *slog.Logger) error {
+func runWorker(ctx context.Context, c Config, r *datadir.Record, version string, log *slog.Logger) error {
 	certs := &workerCertificates{config: c, log: log.With("component", "certificates"), wanted: make(chan string, 1)}
 	if err := certs.loadKeys(); err != nil {
 		return parts.Fatal(err)
 	}
-	r.Settings.overrideFlags(&c)
+	c.adoptSettings(r.Settings)
 	w := &worker{
 		node:  node{Config: c, record: r, version: version, log: log, troubles: newTroubles(), failures: parts.NewFailures(c.StateDir)},
 		certs: certs,
@@ -252,7 +253,7 @@ func (w *worker) saveSeeds(full []identity.PeerAddress) error {
 	}
 	now := *w.record
 	now.Seeds = full
-	if err := now.write(w.DataDir); err != nil {
+	if err := now.Write(w.DataDir); err != nil {
 		return err
 	}
 	w.record.Seeds = full

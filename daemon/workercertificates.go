@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/link"
 )
 
@@ -167,7 +168,7 @@ func (c *workerCertificates) renewKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := writeWorkerKubeconfig(c.config, keys); err != nil {
+	if err := datadir.WriteWorkerKubeconfig(c.config.machine(), keys); err != nil {
 		c.log.WarnContext(ctx, "the worker's kubeconfig was not written", "err", err) // the worker does not need it
 	}
 	c.log.InfoContext(ctx, "certificates renewed")

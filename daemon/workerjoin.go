@@ -15,6 +15,7 @@ import (
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/network"
 )
 
@@ -114,15 +115,15 @@ func (s *joinServer) admitWorker(ctx context.Context, req identity.JoinRequest, 
 }
 
 // storeWorker writes what the mesh's reply has for a worker to the data directory.
-func (r *record) storeWorker(c Config, b identity.WorkerBundle, keys map[identity.Use][]byte) error {
-	if err := makePrivate(c.DataDir); err != nil {
+func storeWorker(r *datadir.Record, c Config, b identity.WorkerBundle, keys map[identity.Use][]byte) error {
+	if err := datadir.MakePrivate(c.DataDir); err != nil {
 		return err
 	}
 	w, err := c.keyringDir().PutWorker(b, keys[identity.UseWorker])
 	if err != nil {
 		return err
 	}
-	if r.Settings, err = decodeSettings(b.Settings); err != nil {
+	if r.Settings, err = datadir.DecodeSettings(b.Settings); err != nil {
 		return err
 	}
 	if r.PodCIDRs, err = parsePrefixes(b.Settings[podCIDRSetting]); err != nil {
@@ -134,15 +135,9 @@ func (r *record) storeWorker(c Config, b identity.WorkerBundle, keys map[identit
 	}
 	r.Worker, r.Seeds = true, b.Peers
 	r.BehindNAT = leaf.VerifyHostname(network.AddressBehindNAT(r.PodCIDRs).String()) == nil // the mesh has decided that
-	r.Settings.overrideFlags(&c)
-	if err := writeWorkerKubeconfig(c, w); err != nil {
+	c.adoptSettings(r.Settings)
+	if err := datadir.WriteWorkerKubeconfig(c.machine(), w); err != nil {
 		return err
 	}
-	return r.createFiles(c)
-}
-
-// writeWorkerKubeconfig writes a kubeconfig with the worker's own rights, which are a node's.
-// It leads to the machine itself, which passes requests on.
-func writeWorkerKubeconfig(c Config, w *identity.WorkerKeys) error {
-	return writeKubeconfig(c, w.Authorities[identity.Serving], "node", w.Pairs[identity.UseWorker])
+	return r.CreateFiles(c.machine(), c.Save)
 }

@@ -10,12 +10,13 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 )
 
 // leaveAsWorker has a full peer take this worker out of the mesh: a worker may not delete its
 // own Node. If the process ends in the middle, the full peer undoes what was done.
 func leaveAsWorker(ctx context.Context, c Config, force bool, say func(string)) error {
-	r, err := loadRecord(c.DataDir)
+	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
 		return err
 	}
@@ -36,7 +37,7 @@ func leaveAsWorker(ctx context.Context, c Config, force bool, say func(string)) 
 		if err := followDeparture(json.NewDecoder(resp.Body), say); err != nil {
 			return err
 		}
-		return (&Farewell{Since: time.Now()}).write(c.DataDir)
+		return datadir.WriteFarewell(c.DataDir, &datadir.Farewell{Since: time.Now()})
 	}
 	return errors.Join(errs...)
 }

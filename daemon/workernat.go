@@ -8,6 +8,7 @@ import (
 
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/network"
 )
 
@@ -26,7 +27,7 @@ func isBehindNAT(p *v1alpha1.Peer) bool {
 }
 
 // checkNAT refuses a worker behind NAT where there is no WireGuard, and one that is to become a full peer.
-func (s settings) checkNAT(req identity.JoinRequest, by identity.Joiner, known []v1alpha1.Peer) error {
+func checkNAT(s datadir.Settings, req identity.JoinRequest, by identity.Joiner, known []v1alpha1.Peer) error {
 	switch {
 	case !isTranslated(req, by.From):
 	case by.Worker && s.Overlay != string(network.OverlayWireGuard):

@@ -12,6 +12,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/network"
 )
 
@@ -51,12 +52,12 @@ func TestWorkersBehindOneNATGoByTheirAddressesInTheTunnel(t *testing.T) {
 		if !slices.Equal(peer.Spec.Addresses, []string{want.String()}) || chooseWorkerAddress(&peer, "203.0.113.1:1") != want {
 			t.Errorf("%s is on record at %v, want %s wherever it comes from", name, peer.Spec.Addresses, want)
 		}
-		n := node{Config: DefaultConfig(), record: &record{Name: name}}
+		n := node{Config: DefaultConfig(), record: &datadir.Record{Name: name}}
 		n.DataDir, n.Kubeconfig = t.TempDir(), filepath.Join(t.TempDir(), "kubeconfig")
-		if err := n.record.storeWorker(n.Config, *reply.Worker, key); err != nil {
+		if err := storeWorker(n.record, n.Config, *reply.Worker, key); err != nil {
 			t.Fatal(err)
 		}
-		if n.record, err = loadRecord(n.DataDir); err != nil {
+		if n.record, err = datadir.LoadRecord(n.DataDir); err != nil {
 			t.Fatal(err)
 		}
 		if got := n.listNodeAddresses(); !slices.Equal(got, []netip.Addr{want}) {

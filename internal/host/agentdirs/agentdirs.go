@@ -1,4 +1,4 @@
-package daemon
+package agentdirs
 
 import (
 	"context"
@@ -12,15 +12,10 @@ import (
 
 	"golang.org/x/sys/unix"
 	"k8s.io/mount-utils"
-)
 
-// agentDirs are directories of the peer under the names by which storage
-// drivers, log shippers and monitoring agents mount them everywhere.
-type agentDirs struct {
-	kubelet string // pods' volumes, and the sockets of plugins
-	logs    string // a directory for each pod
-	links   string // a link for each container
-}
+	"skein.dev/skein/engine"
+	"skein.dev/skein/internal/host/datadir"
+)
 
 // agentDir is a directory of the peer and its name elsewhere.
 type agentDir struct {
@@ -34,24 +29,25 @@ type agentDir struct {
 	ceded bool
 }
 
-const wellKnownKubeletDir = "/var/lib/kubelet"
+// WellKnownKubeletDir is where agents expect the kubelet's directory.
+const WellKnownKubeletDir = "/var/lib/kubelet"
 
-// kubeletPath returns the name by which the kubelet has its directory.
-func (c *Config) kubeletPath() string {
-	own := filepath.Join(c.DataDir, kubeletDir)
-	if bound, err := isSameFile(own, wellKnownKubeletDir); err == nil && bound {
-		return wellKnownKubeletDir
+// KubeletPath returns the name by which the kubelet has its directory.
+func KubeletPath(dataDir string) string {
+	own := filepath.Join(dataDir, datadir.KubeletDir)
+	if bound, err := datadir.IsSameFile(own, WellKnownKubeletDir); err == nil && bound {
+		return WellKnownKubeletDir
 	}
 	return own
 }
 
-func (c *Config) listAgentDirs() []agentDir {
+func listAgentDirs(dataDir string, e *engine.Engine) []agentDir {
 	dirs := []agentDir{
-		{own: filepath.Join(c.DataDir, kubeletDir), wellKnown: wellKnownKubeletDir},
-		{own: filepath.Join(c.DataDir, "pods"), wellKnown: "/var/log/pods"},
-		{own: filepath.Join(c.DataDir, "containers"), wellKnown: "/var/log/containers"},
+		{own: filepath.Join(dataDir, datadir.KubeletDir), wellKnown: WellKnownKubeletDir},
+		{own: filepath.Join(dataDir, "pods"), wellKnown: "/var/log/pods"},
+		{own: filepath.Join(dataDir, "containers"), wellKnown: "/var/log/containers"},
 	}
-	if e, err := newEngine(*c, "", nil); err == nil && e.Embedded() { // another engine has its own
+	if e != nil && e.Embedded() { // another engine has its own
 		dirs = append(dirs,
 			agentDir{own: e.AgentDir(), wellKnown: "/run/containerd", shared: true, engine: true, ceded: !e.OwnsAgentSocket()},
 			agentDir{own: e.CNIConfDir(), wellKnown: "/etc/cni/net.d", shared: true},
@@ -60,13 +56,13 @@ func (c *Config) listAgentDirs() []agentDir {
 	return slices.DeleteFunc(dirs, func(d agentDir) bool { return d.own == d.wellKnown })
 }
 
-// bindAgentDirs shows the peer's directories under their well-known names, and
+// Bind shows the peer's directories under their well-known names, and
 // returns the names that are to be used. The files stay in the peer's own directories:
 // they alone are to be moved, measured or deleted. A name that something else has
 // taken is left alone; then the directory has only its own.
-func bindAgentDirs(ctx context.Context, c Config, log *slog.Logger) agentDirs {
+func Bind(ctx context.Context, dataDir string, e *engine.Engine, log *slog.Logger) (kubelet, logs, links string) {
 	var got []string
-	for _, d := range c.listAgentDirs() {
+	for _, d := range listAgentDirs(dataDir, e) {
 		if d.ceded {
 			log.InfoContext(ctx, "directory is left to the machine's own containerd", "directory", d.wellKnown)
 			continue
@@ -78,7 +74,7 @@ func bindAgentDirs(ctx context.Context, c Config, log *slog.Logger) agentDirs {
 		}
 		got = append(got, d.wellKnown)
 	}
-	return agentDirs{kubelet: got[0], logs: got[1], links: got[2]}
+	return got[0], got[1], got[2]
 }
 
 var (
@@ -97,7 +93,7 @@ func (d agentDir) bindDir() error {
 			return fmt.Errorf("make directory: %w", err)
 		}
 	}
-	if bound, err := isSameFile(own, at); err != nil || bound {
+	if bound, err := datadir.IsSameFile(own, at); err != nil || bound {
 		return err
 	}
 	if files, err := os.ReadDir(at); err != nil || d.shared && len(files) > 0 {
@@ -130,31 +126,19 @@ func (d agentDir) bindDir() error {
 	return nil
 }
 
-func isSameFile(a, b string) (bool, error) {
-	x, err := os.Stat(a)
-	if err != nil {
-		return false, fmt.Errorf("compare files: %w", err)
-	}
-	y, err := os.Stat(b)
-	if err != nil {
-		return false, fmt.Errorf("compare files: %w", err)
-	}
-	return os.SameFile(x, y), nil
-}
-
-// unbindAgentDirs ends all that is mounted at and below the well-known names of
+// Unbind ends all that is mounted at and below the well-known names of
 // the peer's directories. Empty directories stay: to remove one would end the
-// mounts that other peers of a lab have there.
-func unbindAgentDirs(c Config, unmountBelow func(string) error) error {
+// mounts that other peers of a lab have there. e may be nil.
+func Unbind(dataDir string, e *engine.Engine, unmountBelow func(string) error) error {
 	var errs []error
-	for _, d := range c.listAgentDirs() {
+	for _, d := range listAgentDirs(dataDir, e) {
 		errs = append(errs, d.unbindDir(unmountBelow))
 	}
 	return errors.Join(errs...)
 }
 
 func (d agentDir) unbindDir(unmountBelow func(string) error) error {
-	if bound, _ := isSameFile(d.own, d.wellKnown); !bound {
+	if bound, _ := datadir.IsSameFile(d.own, d.wellKnown); !bound {
 		return nil // never bound, or another's
 	}
 	if d.engine && d.hasGuest() {

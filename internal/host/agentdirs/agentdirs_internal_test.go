@@ -1,4 +1,4 @@
-package daemon
+package agentdirs
 
 import (
 	"errors"
@@ -56,5 +56,43 @@ func testAgentDirs(t *testing.T) {
 	}
 	if err := (agentDir{own: own, wellKnown: at, shared: true}).bindDir(); !errors.Is(err, errInUse) {
 		t.Errorf("files of another program were covered: %v", err)
+	}
+}
+
+func TestAContainerdThatMovedInKeepsItsFilesAndMounts(t *testing.T) {
+	run := t.TempDir()
+	state := filepath.Join(run, "skein")
+	d := agentDir{own: filepath.Join(state, "agents"), wellKnown: filepath.Join(run, "containerd"), engine: true}
+	rootfs := filepath.Join(d.wellKnown, "task", "rootfs")
+	inOwnMounts(t, func() error {
+		if err := errors.Join(
+			d.bindDir(), os.MkdirAll(rootfs, 0o700), unix.Mount("tmpfs", rootfs, "tmpfs", 0, ""), os.WriteFile(filepath.Join(rootfs, "file"), nil, 0o600),
+		); err != nil {
+			return err
+		}
+		err := errors.Join(d.unbindDir(func(string) error { return unix.Unmount(rootfs, 0) }), os.RemoveAll(state))
+		if _, lost := os.Stat(filepath.Join(rootfs, "file")); lost != nil {
+			t.Errorf("after a reset: %v", lost)
+		}
+		return err
+	})
+}
+
+// inOwnMounts calls f in a mount namespace in which no mount is shared.
+func inOwnMounts(t *testing.T, f func() error) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		t.Skip("mounts need root")
+	}
+	if err := osthread.Do(func() error {
+		if err := unix.Unshare(unix.CLONE_FS | unix.CLONE_NEWNS); err != nil {
+			return err
+		}
+		if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+			return err
+		}
+		return f()
+	}); err != nil {
+		t.Fatal(err)
 	}
 }

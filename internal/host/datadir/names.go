@@ -1,4 +1,4 @@
-package daemon
+package datadir
 
 import (
 	"errors"
@@ -8,50 +8,79 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/internal/host/parts"
-	"skein.dev/skein/kubelet/volume"
-	"skein.dev/skein/localdisk"
+)
+
+// The data directory. A folder belongs to the package that is named beside it.
+const (
+	RecordFile  = "peer.json"   // the peer's identity
+	configFile  = "config.yaml" // the flags it was made with
+	KeysDir     = "keys"        // identity
+	RaftDir     = "raft"        // raftstore
+	KubeletDir  = "kubelet"     // kubelet
+	NetworkDir  = "network"     // network
+	VolumesDir  = "volumes"     // localdisk
+	RegistryDir = "registry"    // the operator's settings, in a folder for each registry
+	LoginsFile  = "config.json" // in the kubelet's folder: the operator's logins to registries
+	// WireGuardKeyFile is not among the keys, which are replaced as a whole when the peer changes its class.
+	WireGuardKeyFile      = "wireguard.key"
+	LastKubeletConfigFile = "kubelet-config.json" // the kubelet's last valid configuration
+
+	GuardLog   = "guard.log"   // the guard's log
+	LogFile    = "skein.log"   // the daemon's log
+	StandbyLog = "standby.log" // the log of the standby, which answers DNS in the daemon's place
+)
+
+// Files in the data directory that say where a protocol stands.
+const (
+	AttemptFile   = "joining.json" // from the request to join until the machine is a peer
+	RestoringFile = "restoring"    // a restore from a backup has not finished
+	LeaveFile     = "leaving.json" // what a leave has changed so far
+	GoneFile      = "gone.json"    // the peer is no member any more
+	RecoverFile   = "recover.json" // the next start goes on alone, as the incarnation that it names
+	AcceptFile    = "accept-loss"  // the only voter may go on without its newest writes
+)
+
+// The state directory.
+const (
+	// DefaultStateDir belongs to Skein as a whole, whatever is in it.
+	DefaultStateDir = "/run/skein"
+	// GuardFile is the guard's configuration. It is made for each run, which a full disk must not prevent.
+	GuardFile       = "guard.json"
+	IncarnationFile = "incarnation"  // from which the guard tells other peers the incarnation
+	leaveLock       = "leaving.lock" // see [Lock]
 )
 
 // The data and the state directory may hold other things, too: a user may name /srv or a whole
 // disk. So only the names listed here are ever unmounted or removed.
 
-// registryDir has the operator's settings for each registry, in a folder with its name.
-const registryDir = "registry"
-
-// loginsFile in the kubelet's folder has the operator's logins to registries.
-const loginsFile = "config.json"
-
 // listRunDirs returns the folders of the data directory that only a peer which has run fills.
 func listRunDirs() []string {
-	return []string{kubeletDir, networkDir, logsDir, metricsDir, "pods", "containers", "containerd", "next", "next.new", "programs", "cni"}
+	return []string{KubeletDir, NetworkDir, "logs", "metrics", "pods", "containers", "containerd", "next", "next.new", "programs", "cni"}
 }
 
-// isOwnData reports whether a name in the data directory is the peer's. The folder of the
+// IsOwnData reports whether a name in the data directory is the peer's. The folder of the
 // volumes is not: package localdisk knows what in it is.
-func isOwnData(name string) bool {
+func IsOwnData(name string) bool {
 	if whole, ok := atomicfile.NameOfPart(name); ok {
 		name = whole
 	}
 	logs := []string{GuardLog, LogFile, StandbyLog, "containerd.log"}
-	return slices.Contains(logs, strings.TrimSuffix(name, ".1")) || strings.HasPrefix(name, keysDir+".new-") ||
-		slices.Contains(listRunDirs(), name) || isOperatorsData(name) || slices.Contains([]string{
-		recordFile, configFile, keysDir, raftDir, wireGuardKeyFile, goneFile, leaveFile, attemptFile, recoverFile, restoringFile, acceptFile,
-		lastKubeletConfigFile, "handlers.toml",
+	return slices.Contains(logs, strings.TrimSuffix(name, ".1")) || strings.HasPrefix(name, KeysDir+".new-") ||
+		slices.Contains(listRunDirs(), name) || IsOperatorsData(name) || slices.Contains([]string{
+		RecordFile, configFile, KeysDir, RaftDir, WireGuardKeyFile, GoneFile, LeaveFile, AttemptFile, RecoverFile, RestoringFile, AcceptFile,
+		LastKubeletConfigFile, "handlers.toml",
 	}, name)
 }
 
-// isOperatorsData reports whether a folder of the data directory belongs to the peer, but only goes
+// IsOperatorsData reports whether a folder of the data directory belongs to the peer, but only goes
 // when its operator says so: it has their settings, or keys that were set aside.
-func isOperatorsData(name string) bool {
+func IsOperatorsData(name string) bool {
 	number, lost := strings.CutPrefix(name, "lost-")
-	return lost && number != "" && strings.Trim(number, "0123456789") == "" || slices.Contains([]string{registryDir, "containerd.d", "providers"}, name)
+	return lost && number != "" && strings.Trim(number, "0123456789") == "" || slices.Contains([]string{RegistryDir, "containerd.d", "providers"}, name)
 }
 
 // isOwnState reports whether a name in the state directory dir is the peer's.
@@ -59,15 +88,15 @@ func isOwnState(dir, name string) bool {
 	if whole, ok := atomicfile.NameOfPart(name); ok {
 		name = whole
 	}
-	return dir == DefaultConfig().StateDir || slices.Contains([]string{
-		GuardFile, parts.FailuresFile, namesFile, incarnationFile, leaveLock,
+	return dir == DefaultStateDir || slices.Contains([]string{
+		GuardFile, parts.FailuresFile, "names.json", IncarnationFile, leaveLock,
 		"guard.sock", "guard.lock", "guard-processes.json", "halt.sock", "pulse.sock", "watchdog.sock", "watchdog.json", "lease-peers.json", "bpf",
 		"c.sock", "c.sock.ttrpc", "containerd.toml", "containerd", "handlers.unread", "agents", "runc", "s", "tmp",
 	}, name)
 }
 
-// listEntries returns the entries of dir, which may be missing, whose names match.
-func listEntries(dir string, matches func(name string) bool) ([]fs.DirEntry, error) {
+// ListEntries returns the entries of dir, which may be missing, whose names match.
+func ListEntries(dir string, matches func(name string) bool) ([]fs.DirEntry, error) {
 	all, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list directory: %w", err)
@@ -75,132 +104,34 @@ func listEntries(dir string, matches func(name string) bool) ([]fs.DirEntry, err
 	return slices.DeleteFunc(all, func(e fs.DirEntry) bool { return !matches(e.Name()) }), nil
 }
 
-func (c Config) listOwnState() ([]fs.DirEntry, error) {
-	return listEntries(c.StateDir, func(name string) bool { return isOwnState(c.StateDir, name) })
-}
-
-// unmountOwn unmounts what the peer has mounted in its directories. A disk that is mounted on a
-// folder of the data directory is the administrator's: without it the store would seem lost.
-func unmountOwn(c Config) error {
-	state, err := c.listOwnState()
-	for _, e := range state {
-		if path := filepath.Join(c.StateDir, e.Name()); e.IsDir() {
-			err = errors.Join(err, volume.UnmountBelow(path))
-			_ = unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // few are mounts themselves
-		}
-	}
-	data, unread := listEntries(c.DataDir, isOwnData)
-	for _, e := range data {
-		if e.IsDir() {
-			err = errors.Join(err, volume.UnmountBelow(filepath.Join(c.DataDir, e.Name())))
-		}
-	}
-	return errors.Join(err, unread)
-}
-
-// RemoveState removes the kubeconfig of a peer that has ended, and its files in the state directory.
-func RemoveState(c Config) error { return removeState(c, RemoveTree) }
-
-func removeState(c Config, remove func(path string) error) error {
-	if err := unix.Unlink(c.Kubeconfig); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove %s: %w", c.Kubeconfig, err)
-	}
-	state, err := c.listOwnState()
-	for _, e := range state {
-		err = errors.Join(err, remove(filepath.Join(c.StateDir, e.Name())))
-	}
-	if err != nil {
-		return fmt.Errorf("remove state of the peer: %w", err)
-	}
-	removeIfEmpty(c.StateDir)
-	removeIfEmpty(filepath.Dir(c.Kubeconfig))
-	return nil
-}
-
-// removeIfEmpty removes an empty directory. Unlike os.Remove it leaves a link alone.
-func removeIfEmpty(dir string) { _ = unix.Rmdir(dir) }
-
-// RemoveData removes the files of a peer that has ended from its data directory, but the pods'
-// volumes only if that is asked for: there may be no other copy. A call that was cut off can be
-// repeated: what is left is that of a peer which is gone, up to the last file.
-func RemoveData(c Config, withVolumes bool) error {
-	return removeData(c, withVolumes, RemoveTree)
-}
-
-func removeData(c Config, withVolumes bool, remove func(path string) error) error {
-	_ = (&Farewell{Since: time.Now()}).write(c.DataDir) // where the disk is full, half a peer is left if this is cut off
-	var kept []string
-	for _, dir := range c.listVolumeDirs() { // they may be elsewhere, in whole or in part
-		if !withVolumes && localdisk.CountVolumes(dir) > 0 {
-			kept = append(kept, dir+"/")
-		} else if err := localdisk.DeleteAll(dir); err != nil {
-			return err
-		}
-	}
-	entries, err := listEntries(c.DataDir, isOwnData)
-	if err != nil {
-		return err
-	}
-	names := make([]string, 0, len(entries))
-	for _, e := range entries {
-		last := e.Name() == goneFile || e.Name() == recordFile
-		holdsVolumes := slices.ContainsFunc(kept, func(dir string) bool { return strings.HasPrefix(dir, filepath.Join(c.DataDir, e.Name())+"/") })
-		if !last && !holdsVolumes {
-			names = append(names, e.Name())
-		}
-	}
-	// The farewell before the record: alone it would say of a new peer that it is gone.
-	for _, name := range append(names, goneFile, recordFile) {
-		if err := remove(filepath.Join(c.DataDir, name)); err != nil {
-			return fmt.Errorf("remove data of the peer: %w", err)
-		}
-	}
-	removeIfEmpty(filepath.Join(c.DataDir, volumesDir))
-	removeIfEmpty(c.DataDir)
-	return nil
-}
-
-// DescribeRemains says what [RemoveData] has left in the data directory because it is not the
-// peer's, "" if nothing.
-func DescribeRemains(c Config) string {
-	left, _ := listEntries(c.DataDir, isForeignData) // what cannot be read cannot be told
-	if len(left) == 0 {
-		return ""
-	}
-	names := make([]string, len(left))
-	for i, e := range left {
-		names[i] = fmt.Sprintf("%q", e.Name())
-	}
-	return fmt.Sprintf("left in %s, because Skein did not make it: %s", c.DataDir, joinSome(names))
-}
-
-func isForeignData(name string) bool {
-	return !isOwnData(name) && name != volumesDir && name != "lost+found"
+// IsForeignData reports whether Skein did not make a name in the data directory.
+func IsForeignData(name string) bool {
+	return !IsOwnData(name) && name != VolumesDir && name != "lost+found"
 }
 
 // checkNoCollision refuses a directory for a new peer that is in other use and has folders with the
 // names of the peer's: it would write into them, and a reset would remove them.
 func checkNoCollision(dataDir string) error {
-	foreign, err := listEntries(dataDir, isForeignData)
+	foreign, err := ListEntries(dataDir, IsForeignData)
 	if err != nil || len(foreign) == 0 {
 		return err
 	}
 	isFilled := func(name string) bool {
 		inside, _ := os.ReadDir(filepath.Join(dataDir, name)) // most are missing
 		return slices.ContainsFunc(inside, func(e fs.DirEntry) bool {
-			return e.Name() != "lost+found" && (name != kubeletDir || e.Name() != loginsFile)
+			return e.Name() != "lost+found" && (name != KubeletDir || e.Name() != LoginsFile)
 		})
 	}
-	if _, err := os.Lstat(filepath.Join(dataDir, LogFile)); err == nil || isFilled(raftDir) {
+	if _, err := os.Lstat(filepath.Join(dataDir, LogFile)); err == nil || isFilled(RaftDir) {
 		return nil // a peer has run here, and the folders are that one's
 	}
 	taken := slices.DeleteFunc(listRunDirs(), func(name string) bool { return !isFilled(name) })
-	if isFilled(registryDir) && !hasRegistrySettings(dataDir) {
-		taken = append(taken, registryDir)
+	if isFilled(RegistryDir) && !hasRegistrySettings(dataDir) {
+		taken = append(taken, RegistryDir)
 	}
 	// A keyring, and a worker's keys, are made of PEM files with these names.
-	if ours, _ := filepath.Glob(filepath.Join(dataDir, keysDir, "ca-*.pem")); len(ours) == 0 && isFilled(keysDir) {
-		taken = append(taken, keysDir)
+	if ours, _ := filepath.Glob(filepath.Join(dataDir, KeysDir, "ca-*.pem")); len(ours) == 0 && isFilled(KeysDir) {
+		taken = append(taken, KeysDir)
 	}
 	if len(taken) == 0 {
 		return nil
@@ -214,8 +145,13 @@ func checkNoCollision(dataDir string) error {
 // hasRegistrySettings reports whether the folder for them has any: a registry keeps its images under
 // that name, too.
 func hasRegistrySettings(dataDir string) bool {
-	files, _ := fs.Glob(os.DirFS(dataDir), registryDir+"/*/*") // the pattern is valid
+	files, _ := fs.Glob(os.DirFS(dataDir), RegistryDir+"/*/*") // the pattern is valid
 	return slices.ContainsFunc(files, func(file string) bool {
 		return slices.Contains([]string{".toml", ".crt", ".cert"}, filepath.Ext(file))
 	})
+}
+
+// ListOwnState returns the entries of the state directory that are the peer's.
+func ListOwnState(stateDir string) ([]fs.DirEntry, error) {
+	return ListEntries(stateDir, func(name string) bool { return isOwnState(stateDir, name) })
 }

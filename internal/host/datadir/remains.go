@@ -1,4 +1,4 @@
-package daemon
+package datadir
 
 import (
 	"errors"
@@ -12,41 +12,41 @@ import (
 	"skein.dev/skein/raftstore"
 )
 
-// checkNoStore fails if a data directory without a record has the store of a peer that has run.
-func checkNoStore(dataDir string) error {
-	used, err := raftstore.HasRun(filepath.Join(dataDir, raftDir))
+// CheckNoStore fails if a data directory without a record has the store of a peer that has run.
+func CheckNoStore(dataDir string) error {
+	used, err := raftstore.HasRun(filepath.Join(dataDir, RaftDir))
 	if err != nil || !used {
 		return err
 	}
-	return hint.Add(fmt.Errorf("%s holds the data of a cluster, but %s is missing", dataDir, recordFile),
+	return hint.Add(fmt.Errorf("%s holds the data of a cluster, but %s is missing", dataDir, RecordFile),
 		"put that back to go on with the cluster, or move the directory away to begin anew")
 }
 
-// setRemainsAside makes way for a new peer in a data directory without a record. Keys and a store
+// SetRemainsAside makes way for a new peer in a data directory without a record. Keys and a store
 // there may be what a call has left that was cut off, or all that is left of a cluster. Nothing tells
 // the two apart, so they are kept: the keys in lost-*/keys, the store in raft/lost*.
-func setRemainsAside(dataDir string) error {
-	if err := raftstore.SetAside(filepath.Join(dataDir, raftDir)); err != nil {
+func SetRemainsAside(dataDir string) error {
+	if err := raftstore.SetAside(filepath.Join(dataDir, RaftDir)); err != nil {
 		return err
 	}
-	keys := filepath.Join(dataDir, keysDir)
+	keys := filepath.Join(dataDir, KeysDir)
 	if _, err := os.Lstat(keys); !errors.Is(err, fs.ErrNotExist) {
 		lost, err := os.MkdirTemp(dataDir, "lost-")
 		if err == nil {
-			err = atomicfile.Rename(keys, filepath.Join(lost, keysDir))
+			err = atomicfile.Rename(keys, filepath.Join(lost, KeysDir))
 		}
 		if err != nil {
 			return fmt.Errorf("set old keys aside: %w", err)
 		}
 	}
-	return os.RemoveAll(filepath.Join(dataDir, restoringFile)) // it would be said of the new peer's store
+	return os.RemoveAll(filepath.Join(dataDir, RestoringFile)) // it would be said of the new peer's store
 }
 
-// removeUnfinished removes the keys and the store that were made since [setRemainsAside].
-func removeUnfinished(dataDir string) error {
-	err := errors.Join(os.RemoveAll(filepath.Join(dataDir, keysDir)), raftstore.Discard(filepath.Join(dataDir, raftDir)))
+// RemoveUnfinished removes the keys and the store that were made since [SetRemainsAside].
+func RemoveUnfinished(dataDir string) error {
+	err := errors.Join(os.RemoveAll(filepath.Join(dataDir, KeysDir)), raftstore.Discard(filepath.Join(dataDir, RaftDir)))
 	if err == nil {
-		err = os.RemoveAll(filepath.Join(dataDir, restoringFile))
+		err = os.RemoveAll(filepath.Join(dataDir, RestoringFile))
 	}
 	if err != nil {
 		return fmt.Errorf("remove what this attempt has made: %w", err)

@@ -12,6 +12,7 @@ import (
 	"k8s.io/klog/v2" //nolint:depguard // the libraries log with klog; this is where it is led into slog
 )
 
+// ParseLevel reads the value of --log-level.
 func ParseLevel(level string) (l slog.Level, err error) {
 	if l.UnmarshalText([]byte(level)) != nil {
 		err = fmt.Errorf("log-level %q: want debug, info, warn or error", level)

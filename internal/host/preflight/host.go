@@ -1,4 +1,4 @@
-package daemon
+package preflight
 
 import (
 	"context"
@@ -18,6 +18,7 @@ import (
 	"skein.dev/skein/engine"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/internal/host/blkid"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/userns"
 	"skein.dev/skein/network"
 )
@@ -100,7 +101,7 @@ func checkExecutable(dataDir string) error {
 // from listening on its own.
 func checkDNSPort(ctx context.Context, c Config) error {
 	// Not the DNS's own address: the test would take queries from a server that runs there.
-	for _, a := range (settings{ServiceCIDRs: c.ServiceCIDRs}).apiAddresses() {
+	for _, a := range (datadir.Settings{ServiceCIDRs: c.ServiceCIDRs}).APIAddresses() {
 		for _, proto := range []string{"udp", "tcp"} {
 			err := guard.CheckSocket(ctx, guard.Socket{Network: proto, Address: net.JoinHostPort(a.String(), "53"), BesideWildcard: true})
 			if errors.Is(err, unix.EADDRINUSE) {
@@ -128,7 +129,7 @@ const slowSync = 100 * time.Millisecond
 // AdviseDisk measures how long the disk of the store takes to sync a write, and returns a
 // warning if that is too long. It leaves no file behind.
 func AdviseDisk(c Config) []string {
-	fd, err := unix.Open(findExistingDir(filepath.Join(c.DataDir, raftDir)), unix.O_TMPFILE|unix.O_WRONLY|unix.O_CLOEXEC, 0o600)
+	fd, err := unix.Open(findExistingDir(filepath.Join(c.DataDir, datadir.RaftDir)), unix.O_TMPFILE|unix.O_WRONLY|unix.O_CLOEXEC, 0o600)
 	if err != nil {
 		return nil // not root, or a file system without such files
 	}

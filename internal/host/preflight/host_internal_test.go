@@ -1,8 +1,7 @@
-package daemon
+package preflight
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/netip"
 	"os"
@@ -91,23 +90,4 @@ func TestOnlyADiskThatIsUsuallySlowGetsAWarning(t *testing.T) {
 	if got := judgeSyncs("/d", []time.Duration{slow, slow, fast, slow, fast}); len(got) != 1 || !strings.Contains(got[0], "250ms") {
 		t.Errorf("a slow disk: %q", got)
 	}
-}
-
-func TestAContainerdThatMovedInKeepsItsFilesAndMounts(t *testing.T) {
-	run := t.TempDir()
-	state := filepath.Join(run, "skein")
-	d := agentDir{own: filepath.Join(state, "agents"), wellKnown: filepath.Join(run, "containerd"), engine: true}
-	rootfs := filepath.Join(d.wellKnown, "task", "rootfs")
-	inOwnMounts(t, func() error {
-		if err := errors.Join(
-			d.bindDir(), os.MkdirAll(rootfs, 0o700), unix.Mount("tmpfs", rootfs, "tmpfs", 0, ""), os.WriteFile(filepath.Join(rootfs, "file"), nil, 0o600),
-		); err != nil {
-			return err
-		}
-		err := errors.Join(d.unbindDir(func(string) error { return unix.Unmount(rootfs, 0) }), os.RemoveAll(state))
-		if _, lost := os.Stat(filepath.Join(rootfs, "file")); lost != nil {
-			t.Errorf("after a reset: %v", lost)
-		}
-		return err
-	})
 }

@@ -1,29 +1,22 @@
-package daemon
+package preflight
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"net"
-	"net/http"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
-	"github.com/google/nftables/expr"
 
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/kubelet/pressure"
-	"skein.dev/skein/network/nstest"
 )
+
+func defaultConfig() Config {
+	return Config{Machine: datadir.Machine{DataDir: "/var/lib/skein"}, DiskReserve: func(capacity int64) int64 { return capacity * 15 / 100 }}
+}
 
 // told is what err says, a line for each complaint and each remedy.
 func told(err error) []string {
@@ -46,34 +39,34 @@ func told(err error) []string {
 
 func TestWhatKeepsAMachineFromBeingAPeerIsSaidWithItsRemedy(t *testing.T) {
 	t.Parallel()
-	c := DefaultConfig()
+	c := defaultConfig()
 	room := pressure.Sample{Available: 50 << 30, Capacity: 100 << 30}
 	k3s := process{name: "k3s-server", pid: 812, unit: "k3s.service"}
 	python := process{name: "python3", pid: 99}
 	for name, row := range map[string]struct {
-		facts machineFacts
+		facts Facts
 		want  []string
 	}{
-		"a good machine": {machineFacts{root: true, disk: room}, nil},
-		"no root": {machineFacts{disk: room, taken: []takenPort{{"6443/tcp", "port", k3s}}}, []string{
+		"a good machine": {Facts{root: true, disk: room}, nil},
+		"no root": {Facts{disk: room, taken: []TakenPort{{"6443/tcp", "port", k3s}}}, []string{
 			"a peer needs root: it makes namespaces, cgroups and packet filter rules", "> run it with sudo",
 		}},
-		"another Kubernetes and a server": {machineFacts{root: true, disk: room, taken: []takenPort{
+		"another Kubernetes and a server": {Facts{root: true, disk: room, taken: []TakenPort{
 			{"6443/tcp", "port", k3s}, {"8080/tcp", "guard-port", python}, {"10250/tcp", "node-port", k3s}, {"8472/udp", "", process{}},
 		}}, []string{
 			"port 6443/tcp, 10250/tcp: in use by k3s-server (process 812)", "> stop it with `systemctl disable --now k3s.service`, or choose others with --port, --node-port",
 			"port 8080/tcp: in use by python3 (process 99)", "> stop it (`kill 99`), or choose others with --guard-port",
 			"port 8472/udp: in use by another program", "> stop it",
 		}},
-		"a full disk": {machineFacts{root: true, disk: pressure.Sample{Available: 7 << 20, Capacity: 100 << 30}}, []string{
+		"a full disk": {Facts{root: true, disk: pressure.Sample{Available: 7 << 20, Capacity: 100 << 30}}, []string{
 			"the disk of /var/lib/skein is full: 7 MiB are left", "> make room; a new peer can have another place: --data-dir",
 		}},
-		"a full disk with a peer that starts again": {machineFacts{root: true, hasPeer: true, disk: pressure.Sample{Available: 0, Capacity: 100 << 30}}, nil},
-		"an address that is not here": {machineFacts{root: true, absent: []netip.Addr{netip.MustParseAddr("192.0.2.1")}}, []string{
+		"a full disk with a peer that starts again": {Facts{root: true, HasPeer: true, disk: pressure.Sample{Available: 0, Capacity: 100 << 30}}, nil},
+		"an address that is not here": {Facts{root: true, absent: []netip.Addr{netip.MustParseAddr("192.0.2.1")}}, []string{
 			"address 192.0.2.1: this machine does not have it", "> name one that `ip address` shows",
 		}},
 	} {
-		if got := told(judgeMachine(c, row.facts)); !slices.Equal(got, row.want) {
+		if got := told(Judge(c, row.facts)); !slices.Equal(got, row.want) {
 			t.Errorf("%s: got %q, want %q", name, got, row.want)
 		}
 	}
@@ -81,68 +74,25 @@ func TestWhatKeepsAMachineFromBeingAPeerIsSaidWithItsRemedy(t *testing.T) {
 
 func TestAFullDiskIsAnnouncedByTheThresholdsOfTheNode(t *testing.T) {
 	t.Parallel()
-	c := DefaultConfig()
-	m := machineFacts{disk: pressure.Sample{Available: 12 << 30, Capacity: 100 << 30}}
+	c := defaultConfig()
+	m := Facts{disk: pressure.Sample{Available: 12 << 30, Capacity: 100 << 30}}
 	want := "the disk of /var/lib/skein is 88 % full: this node takes no pods until 3073 MiB more are free, or --eviction-hard says otherwise"
-	if got := adviseMachine(c, m); !slices.Equal(got, []string{want}) {
+	if got := AdviseOn(c, m); !slices.Equal(got, []string{want}) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	c.EvictionHard = []string{"imagefs.available<5%"}
-	if got := adviseMachine(c, m); got != nil {
+	c.DiskReserve = func(capacity int64) int64 { return capacity / 20 }
+	if got := AdviseOn(c, m); got != nil {
 		t.Errorf("with a threshold that it keeps: %q", got)
 	}
-	if got := c.diskReserve(m.disk.Capacity); got != 5<<30 {
-		t.Errorf("volumes leave %d MiB alone", got>>20)
-	}
 	m.engine = errors.New("dial unix /run/crio.sock: no such file")
-	if got := adviseMachine(c, m); !slices.Equal(got, []string{"dial unix /run/crio.sock: no such file; so this node is not Ready"}) {
+	if got := AdviseOn(c, m); !slices.Equal(got, []string{"dial unix /run/crio.sock: no such file; so this node is not Ready"}) {
 		t.Errorf("without its engine: %q", got)
 	}
 	m.engine = nil
 	m.kubelet = &process{name: "kubelet", pid: 7}
-	if got := adviseMachine(c, m); len(got) != 1 || !strings.HasPrefix(got[0], "kubelet (process 7) runs here, too: ") {
+	if got := AdviseOn(c, m); len(got) != 1 || !strings.HasPrefix(got[0], "kubelet (process 7) runs here, too: ") {
 		t.Errorf("beside another kubelet: %q", got)
 	}
-}
-
-func TestAJoinerWhoseClockIsFarOffIsToldSo(t *testing.T) {
-	t.Parallel()
-	now := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
-	for apart, want := range map[time.Duration]string{
-		0: "", 50 * time.Second: "", -50 * time.Second: "",
-		time.Hour:        "the clock of this machine is 1h0m0s ahead of the mesh's",
-		-2 * time.Minute: "the clock of this machine is 2m0s behind the mesh's",
-	} {
-		err := judgeClock(now.Add(apart-time.Second), now.Add(apart+time.Second), now)
-		if got := strings.Join(told(err)[:min(1, len(told(err)))], ""); got != want {
-			t.Errorf("%v: got %q, want %q", apart, got, want)
-		}
-	}
-}
-
-func TestWhichSideMustOpenWhatIsSaid(t *testing.T) {
-	t.Parallel()
-	peers := []identity.PeerAddress{{Name: "node1", Address: "10.0.2.15:6443"}, {Name: "node2", Address: "198.19.7.2:6443"}}
-	want := []string{
-		"node1 goes by the address 10.0.2.15, which this machine has, too",
-		"> on node1 say `skein stop` and `skein start --address` with one by which others reach it",
-		"node2 cannot be reached from here at 198.19.7.2:6443/tcp",
-		"> open it in the firewall of node2, or say `skein stop` and `skein start --address` there with an address that can be reached",
-	}
-	if got := told(judgePeers(peers, []netip.Addr{netip.MustParseAddr("10.0.2.15")})); !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
-// findFreePort returns a port that no address of the machine uses.
-func findFreePort(t *testing.T) int {
-	t.Helper()
-	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", ":0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return int(portOf(l.Addr()))
 }
 
 func TestWhoHasAPortIsFound(t *testing.T) {
@@ -151,7 +101,7 @@ func TestWhoHasAPortIsFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	p := findHolder("tcp", int(portOf(l.Addr())))
+	p := findHolder("tcp", int(netip.MustParseAddrPort(l.Addr().String()).Port()))
 	if p.pid != os.Getpid() || p.name == "" {
 		t.Errorf("got %v, want this process, %d", p, os.Getpid())
 	}
@@ -164,206 +114,5 @@ func TestWhoHasAPortIsFound(t *testing.T) {
 		if got := findUnit(groups); got != want {
 			t.Errorf("%q: got %q, want %q", groups, got, want)
 		}
-	}
-}
-
-// dropInput has the machine's firewall drop what comes to a port.
-func dropInput(t *testing.T, at *nstest.NS, proto byte, port uint16) {
-	t.Helper()
-	at.Do(t, func() error {
-		c, err := nftables.New()
-		if err != nil {
-			return err
-		}
-		table := c.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "firewall"})
-		chain := c.AddChain(&nftables.Chain{Name: "input", Table: table, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookInput, Priority: nftables.ChainPriorityFilter})
-		c.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{
-			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{proto}},
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.BigEndian.PutUint16(port)},
-			&expr.Verdict{Kind: expr.VerdictDrop},
-		}})
-		return c.Flush()
-	})
-}
-
-func TestAPeerCallsTheJoinerBackThroughItsFirewall(t *testing.T) {
-	peer, joiner := nstest.New(t), nstest.New(t)
-	peer.Join(t, "e0", "198.18.0.1/24", joiner, "e0", "198.18.0.2/24")
-	c := DefaultConfig()
-	var callback identity.Callback
-	joiner.Do(t, func() error {
-		held, taken := holdPorts(t.Context(), c)
-		t.Cleanup(held.close)
-		if len(taken) > 0 {
-			t.Errorf("taken in an empty namespace: %v", taken)
-		}
-		_, again := holdPorts(t.Context(), c)
-		if len(again) != 5 || again[0].by.pid != os.Getpid() {
-			t.Errorf("a second peer there finds %v, want all five ports taken by this process", again)
-		}
-		callback = held.answerCalls()
-		return nil
-	})
-	req := identity.JoinRequest{Name: "node4", Port: 6443, Addresses: []netip.Addr{netip.MustParseAddr("198.18.0.2")}, Callback: &callback}
-	// One after the other: only this thread is in the namespace.
-	call := func(want ...string) (stranger bool) {
-		t.Helper()
-		peer.Do(t, func() error {
-			var closed []string
-			for _, at := range []string{"10250/tcp", "6443/tcp", "6443/udp", "6444/tcp", "8472/udp"} {
-				text, proto, _ := strings.Cut(at, "/")
-				port, err := strconv.Atoi(text)
-				if err != nil {
-					return err
-				}
-				ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
-				err = challengeJoiner(ctx, proto, netip.AddrPortFrom(req.Addresses[0], uint16(port)), *req.Callback)
-				cancel()
-				if err != nil {
-					closed = append(closed, at)
-				}
-				stranger = stranger || errors.Is(err, errStranger)
-			}
-			if !slices.Equal(closed, want) {
-				t.Errorf("closed are %q, want %q", closed, want)
-			}
-			return nil
-		})
-		return stranger
-	}
-	call()
-	dropInput(t, joiner, 6, 10250)
-	dropInput(t, joiner, 17, 6443)
-	call("10250/tcp", "6443/udp")
-	needed, missed := splitClosed(req, []string{"10250/tcp", "6443/tcp", "6443/udp", "8472/udp"}, false)
-	if err := judgeCallback(req, needed, false); err == nil || err.Error() != "node4 cannot be reached at 198.18.0.2:10250/tcp, 198.18.0.2:6443/tcp: open them in its firewall" {
-		t.Errorf("got %v", err)
-	}
-	if !slices.Equal(missed, []string{"6443/udp"}) {
-		t.Errorf("missed is %q; want gossip's packets, and no tunnel", missed)
-	}
-	other := callback
-	other.Secret = []byte("not the joiner's")
-	req.Callback = &other
-	if !call("10250/tcp", "6443/tcp", "6443/udp", "6444/tcp", "8472/udp") {
-		t.Error("another machine at the joiner's address is taken for it")
-	}
-}
-
-// TestNobodyIsCalledForAStranger asks for a call without a good token, and as
-// one who could not be admitted.
-func TestNobodyIsCalledForAStranger(t *testing.T) {
-	s := newJoinServer(t)
-	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.9:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	called := make(chan struct{}, 10)
-	go func() {
-		for {
-			conn, err := l.Accept()
-			if err != nil {
-				return
-			}
-			called <- struct{}{}
-			_ = conn.Close()
-		}
-	}()
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	req := joinAs(t, "node4")
-	req.Addresses, req.Callback = []netip.Addr{netip.MustParseAddr("127.0.0.9")}, &identity.Callback{Secret: []byte("x"), TCP: []int32{portOf(l.Addr())}}
-	req.Port = portOf(l.Addr())
-	wrong := token
-	wrong.Secret = strings.Repeat("0", len(token.Secret))
-	taken := req
-	taken.Name = "first"
-	many := req
-	many.Callback = &identity.Callback{TCP: slices.Repeat([]int32{portOf(l.Addr())}, maxCalls+1)}
-	for name, row := range map[string]struct {
-		token identity.Token
-		req   identity.JoinRequest
-		code  int
-	}{
-		"a wrong token":         {wrong, req, http.StatusUnauthorized},
-		"a name that is taken":  {token, taken, http.StatusConflict},
-		"more ports than peers": {token, many, http.StatusBadRequest},
-	} {
-		if w := ask(t, s, row.token, row.req); w.Code != row.code {
-			t.Errorf("%s: %d %s", name, w.Code, w.Body)
-		}
-	}
-	for _, inner := range []string{
-		"127.0.0.9", "::ffff:127.0.0.9", "::1", "0.0.0.0", "169.254.169.254", "fe80::1%eth0", "224.0.0.1", "255.255.255.255", "10.42.0.7", "10.96.0.1",
-	} {
-		outside := req
-		outside.Addresses = []netip.Addr{netip.MustParseAddr(inner)}
-		if w := askFrom(t, "192.0.2.7", s, token, outside); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), "address "+inner) {
-			t.Errorf("another machine wants to be called at %s: %d %s", inner, w.Code, w.Body)
-		}
-	}
-	if len(called) > 0 {
-		t.Error("somebody was called")
-	}
-	w := ask(t, s, token, req)
-	if w.Code != http.StatusPreconditionFailed || !strings.Contains(w.Body.String(), "first says: at 127.0.0.9 another machine answers than node4") {
-		t.Errorf("got %d %s", w.Code, w.Body)
-	}
-	if len(called) != 1 {
-		t.Errorf("called %d times, want once", len(called))
-	}
-	if known := s.joined(t); len(known) > 0 {
-		t.Errorf("on record: %v", known)
-	}
-	if r, _, err := s.tokens.findRecord(t.Context(), token); err != nil || len(r.Joined) > 0 {
-		t.Errorf("the token is spent: %+v, %v", r, err)
-	}
-}
-
-// TestAJoinThatCannotWorkStoresNothing has each side refuse.
-func TestAJoinThatCannotWorkStoresNothing(t *testing.T) {
-	dir := t.TempDir()
-	c := DefaultConfig()
-	c.Name, c.DataDir, c.Kubeconfig, c.Engine = "late", filepath.Join(dir, "data"), filepath.Join(dir, "kubeconfig.yaml"), NoEngine
-	c.Addresses, c.Port, c.GuardPort = []netip.Addr{netip.MustParseAddr("127.0.0.5")}, findFreePort(t), findFreePort(t)
-	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	at := serveJoins(t, s, s.ServeHTTP)
-	join := func(ctx context.Context) error {
-		return Join(ctx, c, Invitation{Address: at, Token: token.String()}, time.Now())
-	}
-	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", net.JoinHostPort("127.0.0.5", strconv.Itoa(c.GuardPort)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := join(t.Context()); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("port %d/tcp: in use by ", c.GuardPort)) {
-		t.Errorf("with a port that is taken: %v", err)
-	}
-	_ = l.Close()
-	c.given, c.ClusterDomain = []string{"cluster-domain"}, "other.local"
-	if err := join(t.Context()); err == nil || !strings.Contains(err.Error(), "cluster-domain other.local: the mesh has cluster.local") {
-		t.Errorf("with another domain than the mesh: %v", err)
-	}
-	if _, err := os.Stat(c.DataDir); !os.IsNotExist(err) {
-		t.Errorf("the joiner has stored something: %v", err)
-	}
-	if r, _, err := s.tokens.findRecord(t.Context(), token); err != nil || len(r.Joined) > 0 || len(s.joined(t)) > 0 {
-		t.Errorf("the mesh has stored something: %+v, %v", r, err)
-	}
-	c.given, c.VIP = []string{"vip"}, "192.0.2.9"
-	var said strings.Builder
-	if err := Join(t.Context(), c, Invitation{Address: at, Token: token.String(), Say: func(line string) { said.WriteString(line) }}, time.Now()); err != nil {
-		t.Errorf("once all is right: %v", err)
-	}
-	if !strings.Contains(said.String(), "vip 192.0.2.9 of the configuration file counts only when a mesh is made: this one has none") {
-		t.Errorf("with another virtual address than the mesh it says %q", said.String())
 	}
 }

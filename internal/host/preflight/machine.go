@@ -1,4 +1,4 @@
-package daemon
+package preflight
 
 import (
 	"bufio"
@@ -14,66 +14,62 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
-	"skein.dev/skein/api/hint"
-	"skein.dev/skein/controllers"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/firewall"
 	"skein.dev/skein/kubelet/pressure"
 	"skein.dev/skein/network"
 )
 
+// Config says what the peer needs of its machine.
+type Config struct {
+	datadir.Machine
+	GuardPort, NodePort int
+	ServiceCIDRs        []netip.Prefix
+	Overlay             string
+	ProxyMode           network.ProxyMode
+	ManageFirewall      bool
+
+	// DiskReserve returns how many bytes of a disk must stay free for the node to take pods.
+	DiskReserve func(capacity int64) int64
+	// CheckVolumes returns why a new peer cannot have its volumes where it is told to.
+	CheckVolumes func() error
+	// ProbeEngine returns why an external container engine could run no pod.
+	ProbeEngine func(context.Context) error
+}
+
 // Check returns why this machine cannot run the peer that c describes now, each
 // reason with its remedy. It changes nothing.
 func Check(ctx context.Context, c Config) error {
-	held, m := lookAtMachine(ctx, c)
-	held.close()
-	return judgeMachine(c, m)
+	held, m := Look(ctx, c)
+	held.Close()
+	return Judge(c, m)
 }
 
 // Advise says what will trouble the peer that c describes, though it can run.
 func Advise(ctx context.Context, c Config) []string {
-	m := machineFacts{disk: measureDisk(c.DataDir), kubelet: findKubelet(), engine: ProbeEngine(ctx, c)}
-	if !c.APIOnly() {
-		m.datapath, _ = network.ChooseDatapath(c.ProxyMode) // the daemon will say why not
-		_, err := loadRecord(c.DataDir)
-		m.hasPeer, m.dnsPort, m.host = err == nil, checkDNSPort(ctx, c), findHostLimits(ctx)
+	m := Facts{disk: measureDisk(c.DataDir), kubelet: findKubelet(), engine: c.ProbeEngine(ctx)}
+	if !c.APIOnly {
+		m.Datapath, _ = network.ChooseDatapath(c.ProxyMode) // the daemon will say why not
+		_, err := datadir.LoadRecord(c.DataDir)
+		m.HasPeer, m.dnsPort, m.host = err == nil, checkDNSPort(ctx, c), findHostLimits(ctx)
 	}
-	selection, _ := controllers.Select(c.Controllers) // Complete has checked it
-	advice := adviseMachine(c, m)
-	if line := adviseFirewall(c, firewall.Find(ctx)); line != "" {
+	advice := AdviseOn(c, m)
+	if line := AdviseFirewall(c, firewall.Find(ctx)); line != "" {
 		advice = append(advice, line)
 	}
-	return slices.Concat(advice, c.adviseKubeletConfig(ctx), adviseFiles(ctx, c), selection.Notes())
+	return advice
 }
 
-// ProbeEngine returns why the container engine of another program does not answer or could
-// run no pod, if c names one. The embedded one comes with the peer.
-func ProbeEngine(ctx context.Context, c Config) error {
-	if c.RuntimeEndpoint == "" {
-		return nil
-	}
-	e, err := ContainerEngine(c)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	if err := e.Probe(ctx); err != nil {
-		return hint.Add(fmt.Errorf("no container engine answers at --runtime-endpoint: %w", err), "start it, or leave the flag out: skein has containerd in it")
-	}
-	return e.CheckSettings(ctx)
-}
-
-// lookAtMachine finds out whether the machine can be the peer that c describes,
+// Look finds out whether the machine can be the peer that c describes,
 // and holds the peer's ports, which are the caller's to close.
-func lookAtMachine(ctx context.Context, c Config) (*heldPorts, machineFacts) {
-	m := machineFacts{root: os.Geteuid() == 0, disk: measureDisk(c.DataDir), volumes: checkVolumesDir(c.VolumesDir)}
-	_, err := loadRecord(c.DataDir)
-	m.hasPeer, m.noexec = err == nil, checkExecutable(c.DataDir)
-	if !c.APIOnly() {
+func Look(ctx context.Context, c Config) (*HeldPorts, Facts) {
+	m := Facts{root: os.Geteuid() == 0, disk: measureDisk(c.DataDir), volumes: c.CheckVolumes()}
+	_, err := datadir.LoadRecord(c.DataDir)
+	m.HasPeer, m.noexec = err == nil, checkExecutable(c.DataDir)
+	if !c.APIOnly {
 		m.dnsPort = checkDNSPort(ctx, c)
 		m.kernel = errors.Join(checkKernel(c.ProxyMode), CheckTunnel(c.Overlay))
 	}
@@ -85,7 +81,7 @@ func lookAtMachine(ctx context.Context, c Config) (*heldPorts, machineFacts) {
 		}
 		_ = l.Close() // no connection was accepted
 	}
-	held, taken := holdPorts(ctx, c)
+	held, taken := HoldPorts(ctx, c)
 	for _, t := range taken {
 		if !t.by.isDaemonOf(c.DataDir) { // else its guard was killed: the next one adopts it
 			m.taken = append(m.taken, t)
@@ -94,37 +90,38 @@ func lookAtMachine(ctx context.Context, c Config) (*heldPorts, machineFacts) {
 	return held, m
 }
 
-// heldPorts are the peer's ports, open before the peer is there.
-type heldPorts struct {
-	streams []net.Listener
-	packets []net.PacketConn
+// HeldPorts are the peer's ports, open before the peer is there.
+type HeldPorts struct {
+	Streams []net.Listener
+	Packets []net.PacketConn
 }
 
-func (h *heldPorts) close() {
-	for _, l := range h.streams {
+// Close releases the ports.
+func (h *HeldPorts) Close() {
+	for _, l := range h.Streams {
 		_ = l.Close()
 	}
-	for _, p := range h.packets {
+	for _, p := range h.Packets {
 		_ = p.Close()
 	}
 }
 
-// holdPorts opens the ports that the peer will need, and tells which others have.
-func holdPorts(ctx context.Context, c Config) (*heldPorts, []takenPort) {
-	held, lc := &heldPorts{}, &net.ListenConfig{}
-	var taken []takenPort
+// HoldPorts opens the ports that the peer will need, and tells which others have.
+func HoldPorts(ctx context.Context, c Config) (*HeldPorts, []TakenPort) {
+	held, lc := &HeldPorts{}, &net.ListenConfig{}
+	var taken []TakenPort
 	hold := func(proto, flag string, port int) {
 		at := net.JoinHostPort("", strconv.Itoa(port))
 		var err error
 		if proto == "tcp" {
 			var l net.Listener
 			if l, err = lc.Listen(ctx, proto, at); err == nil {
-				held.streams = append(held.streams, l)
+				held.Streams = append(held.Streams, l)
 			}
 		} else {
 			var p net.PacketConn
 			if p, err = lc.ListenPacket(ctx, proto, at); err == nil {
-				held.packets = append(held.packets, p)
+				held.Packets = append(held.Packets, p)
 			}
 		}
 		if err == nil {
@@ -134,12 +131,12 @@ func holdPorts(ctx context.Context, c Config) (*heldPorts, []takenPort) {
 		if flag == "" && by.pid == 0 {
 			return // the kernel's own, which it shares: a tunnel's device that was left
 		}
-		taken = append(taken, takenPort{fmt.Sprintf("%d/%s", port, proto), flag, by})
+		taken = append(taken, TakenPort{fmt.Sprintf("%d/%s", port, proto), flag, by})
 	}
 	hold("tcp", "port", c.Port)
 	hold("udp", "port", c.Port)
 	hold("tcp", "guard-port", c.GuardPort)
-	if !c.APIOnly() {
+	if !c.APIOnly {
 		hold("tcp", "node-port", c.NodePort)
 		if c.Overlay != string(network.OverlayNever) {
 			hold("udp", "", network.VXLANPort)

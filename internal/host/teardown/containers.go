@@ -1,85 +1,69 @@
-package daemon
+package teardown
 
 import (
 	"context"
 	"errors"
-	"log/slog"
-	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
-	"golang.org/x/sys/unix"
-
+	"skein.dev/skein/engine"
+	"skein.dev/skein/internal/host/agentdirs"
 	"skein.dev/skein/internal/host/cgroups"
-	"skein.dev/skein/internal/host/firewall"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/kubelet/volume"
 	"skein.dev/skein/localdisk"
-	"skein.dev/skein/network"
-	"skein.dev/skein/network/nft"
 )
+
+// Config says where the things of a peer are.
+type Config struct {
+	datadir.Machine
+	CgroupParent string   // all its cgroups are below
+	VolumesDir   string   // where its volumes are
+	VolumeDirs   []string // where it may have some, also of a peer that it was before
+	// Engine returns its container engine.
+	Engine func() (*engine.Engine, error)
+	// ExternalPods are the labels of its pods in an engine that goes on without it; nil: the engine is its own.
+	ExternalPods map[string]string
+}
 
 // EndContainers kills all processes of the peer that c describes, containers
 // and their shims included, and takes down what they had mounted. The guard
 // and all that it started must have stopped.
 func EndContainers(ctx context.Context, c Config) error {
-	if c.APIOnly() {
+	if c.APIOnly {
 		return nil // it started none
 	}
 	if strings.Trim(c.CgroupParent, "/") == "" {
 		return errors.New("cgroup parent is the root: the peer's containers cannot be told from other processes")
 	}
 	// On a disk that fails the steps for volumes may, too. All is unmounted then all the same.
-	errs := errors.Join(localdisk.ThawAll(c.volumesPath()), stopExternalPods(ctx, c))
+	errs := errors.Join(localdisk.ThawAll(c.VolumesDir), stopExternalPods(ctx, c))
 	if err := cgroups.Kill(ctx, c.CgroupParent); err != nil {
 		return errors.Join(errs, err)
 	}
-	errs = errors.Join(errs, volume.ReleaseDevices(filepath.Join(c.kubeletPath(), "pods")))
-	if err := unbindAgentDirs(c, volume.UnmountBelow); err != nil {
+	errs = errors.Join(errs, volume.ReleaseDevices(filepath.Join(agentdirs.KubeletPath(c.DataDir), "pods")))
+	e, _ := c.Engine() // one that cannot be made has bound nothing
+	if err := agentdirs.Unbind(c.DataDir, e, volume.UnmountBelow); err != nil {
 		return errors.Join(errs, err)
 	}
-	return errors.Join(errs, unmountOwn(c), localdisk.DetachAll(c.volumesPath()))
+	return errors.Join(errs, unmountOwn(c), localdisk.DetachAll(c.VolumesDir))
 }
 
-// Clean removes what the peer's parts have written into the kernel.
-func Clean(ctx context.Context, c Config) error {
-	if c.APIOnly() {
+// stopPodsWithin bounds the orderly end of the pods in an external engine; then they are killed.
+const stopPodsWithin = 30 * time.Second
+
+// stopExternalPods has an external engine end the peer's pods. That engine goes on, and would
+// keep their networks and addresses.
+func stopExternalPods(ctx context.Context, c Config) error {
+	if c.ExternalPods == nil {
 		return nil
 	}
-	r, err := loadRecord(c.DataDir)
+	e, err := c.Engine()
 	if err != nil {
 		return err
 	}
-	datapath, err := network.ChooseDatapath(network.ProxyUserspace) // the mode that needs least
-	if err != nil {
-		return err
-	}
-	datapath.Proxy = "" // all modes are others
-	n, err := network.New(network.Config{
-		Peer: r.Name, Peers: &network.Feed{}, Datapath: datapath, ClusterCIDRs: r.Settings.ClusterCIDRs, Log: slog.New(slog.DiscardHandler),
-	})
-	if err != nil {
-		return err
-	}
-	e, err := newEngine(c, "", nil)
-	if err != nil {
-		return err
-	}
-	err = e.Clean(ctx, c.ownPodLabels()) // while it has the network's configuration
-	if !datapath.NoNftables {
-		err = errors.Join(err, nft.NewFilter("").Clean(ctx), nft.WriteRelays("", nil))
-	}
-	err = errors.Join(err, firewall.New(firewall.Config{Pods: r.Settings.ClusterCIDRs}).Clean(ctx))
-	return errors.Join(err, n.Clean(ctx), cleanOtherProxyModes(ctx, datapath), network.RemoveCNIConfig(e.CNIConfDir()))
-}
-
-// RemoveTree removes path and all below it. A directory on which a file system is mounted
-// stays, and is empty then.
-func RemoveTree(path string) error {
-	err := os.RemoveAll(path)
-	if errors.Is(err, unix.EBUSY) {
-		if left, readErr := os.ReadDir(path); readErr == nil && len(left) == 0 {
-			return nil
-		}
-	}
-	return err
+	ctx, cancel := context.WithTimeout(ctx, stopPodsWithin)
+	defer cancel()
+	return e.StopPods(ctx, c.ExternalPods)
 }

@@ -1,4 +1,4 @@
-package daemon
+package teardown
 
 import (
 	"errors"
@@ -10,8 +10,19 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"skein.dev/skein/engine"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/tests/disk"
 )
+
+func configIn(dataDir, stateDir, kubeconfig string) Config {
+	volumes := filepath.Join(dataDir, datadir.VolumesDir)
+	return Config{
+		Machine:      datadir.Machine{DataDir: dataDir, StateDir: stateDir, Kubeconfig: kubeconfig},
+		CgroupParent: "/skein-test-none", VolumesDir: volumes, VolumeDirs: []string{volumes},
+		Engine: func() (*engine.Engine, error) { return nil, errors.New("there is none") },
+	}
+}
 
 func makeEmptyFiles(t *testing.T, dir string, names ...string) {
 	t.Helper()
@@ -39,7 +50,7 @@ func wantFilesLeft(t *testing.T, root string, want []string) {
 
 func TestAPeerThatFailsToStartLeavesWhatItFound(t *testing.T) {
 	root := t.TempDir()
-	c := Config{DataDir: filepath.Join(root, "data"), StateDir: filepath.Join(root, "run"), Kubeconfig: filepath.Join(root, "kube", "config")}
+	c := configIn(filepath.Join(root, "data"), filepath.Join(root, "run"), filepath.Join(root, "kube", "config"))
 	mine := []string{"data/cni/bin/mine", "data/config.yaml", "data/kubelet/config.json", "data/wireguard.key", "kube/config", "run/tmp/mine"}
 	makeEmptyFiles(t, root, mine...)
 	found, err := NoteFound(c)
@@ -47,7 +58,7 @@ func TestAPeerThatFailsToStartLeavesWhatItFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	makeEmptyFiles(t, root, "data/peer.json", "data/raft/log", "data/keys/secrets.json", "data/kubelet/pods/a/b", "data/cni/10.conflist", "run/tmp/a", "run/guard.json")
-	replaced := []string{c.Kubeconfig, ConfigPath(c.DataDir)}
+	replaced := []string{c.Kubeconfig, datadir.ConfigPath(c.DataDir)}
 	for _, path := range replaced {
 		err = errors.Join(err, os.WriteFile(path, []byte("the peer's"), 0o600))
 	}
@@ -63,7 +74,7 @@ func TestAPeerThatFailsToStartLeavesWhatItFound(t *testing.T) {
 }
 
 func TestAPeerThatMakesWayLeavesWhatIsTheOperators(t *testing.T) {
-	c := Config{DataDir: t.TempDir()}
+	c := configIn(t.TempDir(), "", "")
 	found := []string{"kubelet/config.json", "lost-123/keys/secrets.json", "raft/lost/log", "registry/docker.io/hosts.toml", "volumes/pvc-1/disk.img"}
 	makeEmptyFiles(t, c.DataDir, found...)
 	makeEmptyFiles(t, c.DataDir, "peer.json", "raft/log", "keys/secrets.json", "containerd/meta.db", "kubelet/pods/a/b")
@@ -81,10 +92,7 @@ func TestAPeerThatMakesWayLeavesWhatIsTheOperators(t *testing.T) {
 
 func TestAResetRemovesOnlyThePeersOwnFiles(t *testing.T) {
 	root := t.TempDir()
-	c := Config{
-		DataDir: filepath.Join(root, "link"), StateDir: filepath.Join(root, "run"), Kubeconfig: filepath.Join(root, "link", "admin.yaml"),
-		CgroupParent: "/skein-test-none",
-	}
+	c := configIn(filepath.Join(root, "link"), filepath.Join(root, "run"), filepath.Join(root, "link", "admin.yaml"))
 	disk.Mount(t, filepath.Join(root, "data", "media", "usb"))
 	disk.Mount(t, filepath.Join(root, "run", "user"))
 	foreign := []string{"data/media/usb/film", "data/notes.txt", "data/raft.copy/log", "data/volumes/machine/disk.img", "run/sshd.pid", "run/user/bus"}
@@ -101,30 +109,5 @@ func TestAResetRemovesOnlyThePeersOwnFiles(t *testing.T) {
 	wantFilesLeft(t, root, foreign)
 	if got := DescribeRemains(c); !strings.HasSuffix(got, `: "media", "notes.txt", "raft.copy"`) { // through the link
 		t.Errorf("got %q", got)
-	}
-}
-
-func TestANewPeerTakesNoFoldersOfOthersForItsOwn(t *testing.T) {
-	for rule, c := range map[string]struct {
-		files   []string
-		refused bool
-	}{
-		"other names do no harm":        {files: []string{"notes.txt", "volumes/pvc-1/disk.img"}},
-		"/var/lib has containerd":       {files: []string{"dpkg/status", "containerd/meta.db"}, refused: true},
-		"a home has keys":               {files: []string{"notes.txt", "keys/id_ed25519"}, refused: true},
-		"/srv has an app called next":   {files: []string{"notes.txt", "next/package.json"}, refused: true},
-		"/opt has cni":                  {files: []string{"notes.txt", "cni/bin/bridge"}, refused: true},
-		"/srv has a registry's images":  {files: []string{"notes.txt", "registry/docker/registry/v2/blob"}, refused: true},
-		"a registry's CA is put there":  {files: []string{"notes.txt", "registry/example.com:5443/ca.crt"}},
-		"logins are put there":          {files: []string{"notes.txt", "kubelet/config.json"}},
-		"a mirror is named":             {files: []string{"notes.txt", "registry/_default/hosts.toml"}},
-		"a peer has lost its store":     {files: []string{"notes.txt", "skein.log", "containerd/meta.db"}},
-		"an attempt has left a keyring": {files: []string{"notes.txt", "keys/ca-serving.pem"}},
-	} {
-		dir := t.TempDir()
-		makeEmptyFiles(t, dir, c.files...)
-		if err := checkUnused(dir); err != nil != c.refused {
-			t.Errorf("%s: got %v", rule, err)
-		}
 	}
 }

@@ -1,4 +1,4 @@
-package daemon
+package teardown
 
 import (
 	"errors"
@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/raftstore"
 )
 
@@ -31,22 +32,22 @@ type fileCopy struct {
 
 // NoteFound looks at the places of the peer that c describes. It must be called before the peer is made.
 func NoteFound(c Config) (*Found, error) {
-	if err := checkUnused(c.DataDir); err != nil {
+	if err := datadir.CheckUnused(c.DataDir); err != nil {
 		return nil, err
 	}
 	f := &Found{config: c, paths: map[string]bool{}, replaced: map[string]fileCopy{}}
-	data, err := listEntries(c.DataDir, func(name string) bool {
+	data, err := datadir.ListEntries(c.DataDir, func(name string) bool {
 		// Keys and a store are set aside, and the others would be said of the new peer.
-		return isOwnData(name) && !slices.Contains([]string{keysDir, raftDir, goneFile, recordFile, restoringFile}, name)
+		return datadir.IsOwnData(name) && !slices.Contains([]string{datadir.KeysDir, datadir.RaftDir, datadir.GoneFile, datadir.RecordFile, datadir.RestoringFile}, name)
 	})
 	if err != nil {
 		return nil, err
 	}
-	state, err := c.listOwnState()
+	state, err := datadir.ListOwnState(c.StateDir)
 	if err != nil {
 		return nil, err
 	}
-	err = errors.Join(f.noteEntries(c.DataDir, data), f.noteEntries(c.StateDir, state), f.copyFile(ConfigPath(c.DataDir)), f.copyFile(c.Kubeconfig))
+	err = errors.Join(f.noteEntries(c.DataDir, data), f.noteEntries(c.StateDir, state), f.copyFile(datadir.ConfigPath(c.DataDir)), f.copyFile(c.Kubeconfig))
 	if err != nil {
 		return nil, fmt.Errorf("look for files that were there before: %w", err)
 	}
@@ -98,9 +99,9 @@ func (f *Found) RemoveMade() error {
 // removeNew removes an entry of the data or the state directory, as far as it was not found.
 func (f *Found) removeNew(path string) error {
 	switch {
-	case path == filepath.Join(f.config.DataDir, raftDir):
+	case path == filepath.Join(f.config.DataDir, datadir.RaftDir):
 		return raftstore.Discard(path)
-	case filepath.Dir(path) == filepath.Clean(f.config.DataDir) && isOperatorsData(filepath.Base(path)):
+	case filepath.Dir(path) == filepath.Clean(f.config.DataDir) && datadir.IsOperatorsData(filepath.Base(path)):
 		removeIfEmpty(path)
 		return nil
 	case !f.paths[path]:
@@ -109,7 +110,7 @@ func (f *Found) removeNew(path string) error {
 	if info, err := os.Lstat(path); err != nil || !info.IsDir() {
 		return nil //nolint:nilerr // it is gone, or stays whole
 	}
-	made, err := listEntries(path, func(name string) bool { return !f.paths[filepath.Join(path, name)] })
+	made, err := datadir.ListEntries(path, func(name string) bool { return !f.paths[filepath.Join(path, name)] })
 	for _, e := range made {
 		err = errors.Join(err, RemoveTree(filepath.Join(path, e.Name())))
 	}
@@ -133,6 +134,6 @@ func (c fileCopy) putBack(path string) error {
 // RemoveDataUnasked is [RemoveData] for a peer that makes way for a new one. Nobody has asked for more:
 // the volumes, the operator's settings and logins, and what was set aside stay.
 func RemoveDataUnasked(c Config) error {
-	f := &Found{config: c, paths: map[string]bool{filepath.Join(c.DataDir, kubeletDir): true, filepath.Join(c.DataDir, kubeletDir, loginsFile): true}}
+	f := &Found{config: c, paths: map[string]bool{filepath.Join(c.DataDir, datadir.KubeletDir): true, filepath.Join(c.DataDir, datadir.KubeletDir, datadir.LoginsFile): true}}
 	return removeData(c, false, f.removeNew)
 }

@@ -1,4 +1,4 @@
-package daemon
+package teardown
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/guard"
+	"skein.dev/skein/internal/host/agentdirs"
 	"skein.dev/skein/internal/host/cgroups"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/kubelet/shutdown"
@@ -24,7 +25,7 @@ const progressPeriod = 5 * time.Second
 // what could not be stopped in order is told, and left to that. It fails only when ctx ends, or
 // the daemon cannot be stopped.
 func StopPods(ctx context.Context, c Config, say func(string)) error {
-	if c.APIOnly() {
+	if c.APIOnly {
 		return nil
 	}
 	containers, err := findContainers(c)
@@ -64,27 +65,41 @@ func StopPods(ctx context.Context, c Config, say func(string)) error {
 }
 
 func findContainers(c Config) (shutdown.Containers, error) {
-	e, err := ContainerEngine(c)
+	e, err := c.Engine()
 	if err != nil {
 		return shutdown.Containers{}, err
 	}
-	return shutdown.Containers{Endpoint: e.Endpoint(), Node: c.Name, PodsDir: filepath.Join(c.kubeletPath(), "pods")}, nil
+	return shutdown.Containers{Endpoint: e.Endpoint(), Node: c.Name, PodsDir: filepath.Join(agentdirs.KubeletPath(c.DataDir), "pods")}, nil
 }
 
 // tellRunningPods names the pods that still run, again and again until ctx ends.
 func tellRunningPods(ctx context.Context, containers shutdown.Containers, say func(string)) {
 	for sleep.For(ctx, progressPeriod) == nil {
 		if pods, _ := containers.ListPods(ctx); len(pods) > 0 { // without an answer there is nothing to tell
-			say("waiting for " + joinSome(pods))
+			say("waiting for " + JoinSome(pods))
 		}
 	}
 }
 
-// joinSome lists the first few names, and counts the others.
-func joinSome(names []string) string {
+// JoinSome lists the first few names, and counts the others.
+func JoinSome(names []string) string {
 	const most = 10
 	if len(names) <= most {
 		return strings.Join(names, ", ")
 	}
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+}
+
+// StopRemovedPods gives the containers of a peer that is no member their grace periods. First the watchdog
+// is left with nobody to ask for the lease: it kills the pods that must not run twice when that runs out,
+// however long their grace periods are.
+func StopRemovedPods(ctx context.Context, c Config) error {
+	if err := (guard.LeasePeers{}).Save(c.StateDir); err != nil {
+		return err
+	}
+	containers, err := findContainers(c)
+	if err != nil {
+		return err
+	}
+	return containers.Stop(ctx)
 }
