@@ -43,7 +43,7 @@ func TestTheReferenceOfMetricsIsThatOfTheCode(t *testing.T) {
 			return err
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, text, parser.SkipObjectResolution)
-		part, _, _ := strings.Cut(path, "/")
+		part, _, _ := strings.Cut(strings.Replace(path, "internal/mesh/", "daemon/", 1), "/") // the protocols run in the daemon
 		if found := findMetrics(file); len(found) > 0 {
 			maps.Copy(found, byPart[part])
 			byPart[part] = found

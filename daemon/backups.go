@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,33 +18,26 @@ func (p *peer) makeBackups(ctx context.Context) error {
 	p.backups = backup.NewKeeper(backup.Config{
 		Self: p.record.Name, Store: p.store, Roles: p.store, Sealer: p.api.Sealer(),
 		Cluster: c.ID, Incarnation: c.Incarnation, Continues: c.Continues,
-		Write: p.writeBackup, Failed: func(err error) { p.reportFailedBackup(ctx, err) }, Log: p.log.With("component", "backup"),
+		Write: p.snapshots.WriteBackup, Failed: func(err error) { p.reportFailedBackup(ctx, p.membership.FindPeer(string(p.record.Name)), err) }, Log: p.log.With("component", "backup"),
 	})
 	return nil
 }
 
-// hasRecord reports whether a peer of that name is on record.
-func (m *membership) hasRecord(name string) bool {
-	return slices.ContainsFunc(m.listPeers(), func(p *v1alpha1.Peer) bool { return p.Name == name })
-}
-
 // reportFailedBackup makes an event about this peer. It does so by itself: a broadcaster has
 // room for thousands.
-func (p *peer) reportFailedBackup(ctx context.Context, err error) {
+func (n *node) reportFailedBackup(ctx context.Context, own *v1alpha1.Peer, err error) {
 	now := metav1.Now()
-	about := corev1.ObjectReference{APIVersion: v1alpha1.SchemeGroupVersion.String(), Kind: "Peer", Name: string(p.record.Name)}
-	for _, r := range p.membership.listPeers() {
-		if r.Name == about.Name {
-			about.UID = r.UID
-		}
+	about := corev1.ObjectReference{APIVersion: v1alpha1.SchemeGroupVersion.String(), Kind: "Peer", Name: string(n.record.Name)}
+	if own != nil {
+		about.UID = own.UID
 	}
-	_, failed := p.client.CoreV1().Events(metav1.NamespaceDefault).Create(ctx, &corev1.Event{
+	_, failed := n.client.CoreV1().Events(metav1.NamespaceDefault).Create(ctx, &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: about.Name + ".", Namespace: metav1.NamespaceDefault}, InvolvedObject: about,
-		Type: corev1.EventTypeWarning, Reason: "BackupFailed", Message: err.Error(), Source: p.eventSource("backup"),
+		Type: corev1.EventTypeWarning, Reason: "BackupFailed", Message: err.Error(), Source: n.eventSource("backup"),
 		FirstTimestamp: now, LastTimestamp: now, Count: 1,
 	}, metav1.CreateOptions{})
 	if failed != nil {
-		p.log.DebugContext(ctx, "cannot write an event", "err", failed)
+		n.log.DebugContext(ctx, "cannot write an event", "err", failed)
 	}
 }
 

@@ -1,9 +1,6 @@
 package daemon
 
 import (
-	"context"
-
-	"skein.dev/skein/api/role"
 	"skein.dev/skein/cloud"
 	"skein.dev/skein/controllers"
 	"skein.dev/skein/network"
@@ -34,9 +31,4 @@ func (p *peer) makeCloud(selection controllers.Selection) (err error) {
 	}
 	p.cloud, err = cloud.New(cfg)
 	return err
-}
-
-// runCloud runs them beside the other controllers, whose progress alone keeps the role.
-func (p *peer) runCloud(ctx context.Context, f role.Fence, _ func()) error {
-	return p.cloud.Run(ctx, f)
 }

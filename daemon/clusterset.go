@@ -3,20 +3,20 @@ package daemon
 import (
 	"context"
 	"crypto/x509"
-	"errors"
 	"fmt"
+	"log/slog"
 	"net"
-	"net/http"
-	"net/netip"
 	"time"
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
-	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/clusterset"
 	"skein.dev/skein/clusterset/tunnel"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/keys"
+	"skein.dev/skein/internal/mesh/roster"
+	"skein.dev/skein/internal/mesh/wire"
 	"skein.dev/skein/link"
 )
 
@@ -30,18 +30,18 @@ func (p *peer) makeClusterset(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	dialer, err := link.NewDialer(p.linkCredentials())
+	dialer, err := link.NewDialer(p.certs.Credentials(p.gate.Authorize))
 	if err != nil {
 		return err
 	}
 	router := clusterset.RouterConfig{
-		Kit: kit, Machines: p.membership.listNeighbors, Report: p.troubles.reporterFor("links-interface"),
+		Kit: kit, Machines: func() []tunnel.Neighbor { return listNeighbors(p.membership.ListPeers()) }, Report: p.troubles.reporterFor("links-interface"),
 		Dial: func(ctx context.Context, name string) (net.Conn, error) {
-			to := p.membership.findPeer(name)
+			to := p.membership.FindPeer(name)
 			if to == nil {
-				return nil, errUnknownPeer
+				return nil, roster.ErrUnknownPeer
 			}
-			conn, err := dialer.Dial(ctx, findPort(to).String(), link.Relay, member.ServerID(to.Spec.ServerID))
+			conn, err := dialer.Dial(ctx, roster.FindPort(to).String(), link.Relay, member.ServerID(to.Spec.ServerID))
 			if err != nil {
 				return nil, err
 			}
@@ -56,7 +56,7 @@ func (p *peer) makeClusterset(ctx context.Context) error {
 	}
 	p.linked, err = clusterset.NewLinks(clusterset.Config{
 		Kit: kit, API: kits.config(clustersetUser), Router: p.router, Store: p.store, Sealer: p.api.Sealer(), View: p.pool,
-		HasQuorum: func() bool { s := p.store.Status(); return s.Quorum && s.Frozen == "" }, Peers: p.membership.listPorts, SignUser: p.signLinkedUser,
+		HasQuorum: func() bool { s := p.store.Status(); return s.Quorum && s.Frozen == "" }, Peers: p.membership.ListPorts, SignUser: linkedUsers{p.keyring}.sign,
 		PodRanges: p.ClusterCIDRs, ServiceRanges: p.ServiceCIDRs,
 		Incarnations: func() []string {
 			c := p.keyring.Load().Cluster
@@ -69,12 +69,11 @@ func (p *peer) makeClusterset(ctx context.Context) error {
 	return err
 }
 
-// runImporter runs it beside the controllers, whose progress alone keeps the role.
-func (p *peer) runImporter(ctx context.Context, _ role.Fence, _ func()) error {
-	report := p.troubles.reporterFor("importer")
+// runImporter runs the importer beside the controllers, whose progress alone keeps the role.
+func runImporter(ctx context.Context, importer *clusterset.Importer, report func(error)) error {
 	defer report(nil)
 	for ctx.Err() == nil { // an error would end the role of all controllers
-		if err := p.importer.Run(ctx); err != nil {
+		if err := importer.Run(ctx); err != nil {
 			report(fmt.Errorf("nothing is imported from linked clusters: %w", err))
 			_ = sleep.For(ctx, 5*time.Second) // the loop sees ctx
 			report(nil)
@@ -83,71 +82,34 @@ func (p *peer) runImporter(ctx context.Context, _ role.Fence, _ func()) error {
 	return nil
 }
 
-func (p *peer) signLinkedUser(user, group string, publicKey []byte, ttl time.Duration) (chain, ca []byte, err error) {
+// linkedUsers signs the certificates with which linked meshes use this one's API.
+type linkedUsers struct{ keyring *keys.Keyring }
+
+func (u linkedUsers) sign(user, group string, publicKey []byte, ttl time.Duration) (chain, ca []byte, err error) {
 	key, err := x509.ParsePKIXPublicKey(publicKey)
 	if err != nil {
 		return nil, nil, fmt.Errorf("read public key: %w", err)
 	}
-	k := p.keyring.Load()
+	k := u.keyring.Load()
 	chain, err = k.SignClient(user, []string{group}, key, time.Now(), ttl)
 	return chain, k.CAPEM(identity.Serving), err
 }
 
-// findPort returns where a peer on record is dialed.
-func findPort(p *v1alpha1.Peer) netip.AddrPort {
-	a, _ := netip.ParseAddr(p.Spec.Addresses[0]) // the API has checked it
-	return netip.AddrPortFrom(a, uint16(p.Spec.Port))
-}
-
-// listPorts returns where the full peers are dialed, by name.
-func (m *membership) listPorts() map[string]netip.AddrPort {
-	all := map[string]netip.AddrPort{}
-	for _, p := range m.listPeers() {
-		if p.Spec.Class != v1alpha1.Worker {
-			all[p.Name] = findPort(p)
-		}
-	}
-	return all
-}
-
 // listNeighbors returns the machines that may send packets for linked meshes.
-func (m *membership) listNeighbors() (all []tunnel.Neighbor) {
-	for _, p := range m.listPeers() {
-		all = append(all, tunnel.Neighbor{Name: p.Name, ID: p.Spec.ServerID, Ranges: parseValidPrefixes(p.Spec.PodCIDRs), Worker: p.Spec.Class == v1alpha1.Worker})
+func listNeighbors(peers []*v1alpha1.Peer) (all []tunnel.Neighbor) {
+	for _, p := range peers {
+		all = append(all, tunnel.Neighbor{Name: p.Name, ID: p.Spec.ServerID, Ranges: roster.ParseValidPrefixes(p.Spec.PodCIDRs), Worker: p.Spec.Class == v1alpha1.Worker})
 	}
 	return all
 }
 
 // serveRelays hands the connections of other full peers to the router until ctx ends.
-func (p *peer) serveRelays(ctx context.Context) error {
-	port := p.port.Listener(link.Relay)
-	defer context.AfterFunc(ctx, func() { _ = port.Close() })()
-	for {
-		c, err := port.Accept()
-		if errors.Is(err, net.ErrClosed) && ctx.Err() != nil {
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("accept relays: %w", err)
-		}
-		if far, ok := c.(*link.Conn); !ok || p.router.Admit(c, string(far.Remote().Name), string(far.RemoteServerID())) != nil {
+func serveRelays(ctx context.Context, port net.Listener, router *clusterset.Router, log *slog.Logger) error {
+	return wire.ServePeers(ctx, port, log, func(c *link.Conn) {
+		if router.Admit(c, string(c.Remote().Name), string(c.RemoteServerID())) != nil {
 			_ = c.Close() // it dials again
 		}
-	}
-}
-
-// workerRelayPath upgrades a worker's request to the connection that link.Relay is between full peers.
-const workerRelayPath = identity.WorkerPath + "/relay"
-
-func (p *peer) serveWorkerRelay(w http.ResponseWriter, r *http.Request) {
-	worker, err := p.workers.identifyWorker(r)
-	if err != nil {
-		p.workers.writeReply(w, r, nil, err)
-		return
-	}
-	if conn := p.workers.upgradeRequest(w, r, string(link.Relay)); conn != nil && p.router.Admit(conn, worker.Name, worker.Spec.ServerID) != nil {
-		_ = conn.Close() // it dials again
-	}
+	})
 }
 
 // makeRouter makes the worker's way to linked meshes, which leads through its full peers.
@@ -159,18 +121,12 @@ func (w *worker) makeRouter(ctx context.Context) error {
 	w.router, err = clusterset.NewRouter(clusterset.RouterConfig{
 		Kit: kit, PodCIDRs: w.record.PodCIDRs, Worker: true, Report: w.troubles.reporterFor("links-interface"),
 		Machines: func() (all []tunnel.Neighbor) {
-			for _, name := range w.peers.listAnswering() {
+			for _, name := range w.peers.ListAnswering() {
 				all = append(all, tunnel.Neighbor{Name: name})
 			}
 			return all
 		},
-		Dial: func(ctx context.Context, name string) (net.Conn, error) {
-			address, err := w.peers.findAddress(name)
-			if err != nil {
-				return nil, err
-			}
-			return w.peers.dialUpgraded(ctx, address, workerRelayPath, string(link.Relay))
-		},
+		Dial: w.peers.DialRelay,
 	})
 	return err
 }

@@ -1,17 +1,17 @@
 package daemon
 
 import (
-	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
+	"strings"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/role"
+	"skein.dev/skein/api/setting"
 	"skein.dev/skein/controllers"
+	"skein.dev/skein/internal/mesh/apinames"
 )
 
 // Engine names the container engine of a peer.
@@ -60,57 +60,32 @@ func (c *Config) declinedRoles() []role.Name {
 	return out
 }
 
-// keepRecord makes the mesh's record of this peer say what its configuration
-// does, which may have changed since the peer joined.
-func keepRecord(ctx context.Context, c Config, name string, peers peerClient) error {
-	p, err := peers.Get(ctx, name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return nil // it is leaving
-	}
-	if err != nil {
-		return fmt.Errorf("read own record: %w", err)
-	}
-	declines, at := roleNames(c.declinedRoles()), formatAll(c.Addresses)
-	_, first := p.Annotations[joinedAt] // its first start
-	if !first && p.Spec.APIOnly == c.APIOnly() && slices.Equal(p.Spec.Declines, declines) && slices.Equal(p.Spec.Addresses, at) && p.Spec.Port == int32(c.Port) {
-		return nil
-	}
-	p = p.DeepCopy()
-	delete(p.Annotations, joinedAt)
-	delete(p.Annotations, specBefore)
-	p.Spec.APIOnly, p.Spec.Declines, p.Spec.Addresses, p.Spec.Port = c.APIOnly(), declines, at, int32(c.Port)
-	if _, err := peers.Update(ctx, p, metav1.UpdateOptions{}); err != nil {
-		return fmt.Errorf("write own record: %w", err)
-	}
-	return nil
-}
-
-// rolesOf returns the roles that the peer on record declines.
-func rolesOf(p *v1alpha1.Peer) []role.Name {
-	var out []role.Name
-	for _, text := range p.Spec.Declines {
-		out = append(out, role.Name(text))
-	}
-	return out
-}
-
-func roleNames(names []role.Name) []string {
-	var out []string
-	for _, n := range names {
-		out = append(out, string(n))
-	}
-	return out
-}
-
-// checkDeclines lets a joiner decline only roles that there are.
-func checkDeclines(names []role.Name) error {
-	for i, n := range names {
-		if !slices.Contains(role.All(), n) || slices.Contains(names[:i], n) {
-			return fmt.Errorf("role %q: there is none to decline, or it is declined twice", n)
-		}
-	}
-	return nil
-}
-
 // errNoEngine is returned where an API-only peer is asked for its container engine.
 var errNoEngine = errors.New("engine: this peer has none, it is only an API server")
+
+// checkVIPFlag refuses a --vip that this machine could not answer for.
+func (c *Config) checkVIPFlag() error {
+	if c.VIP == "" {
+		return nil
+	}
+	vip, err := setting.ParseVIP(c.VIP)
+	if err == nil && vip.IsValid() {
+		err = apinames.CheckVIP(vip, slices.Concat(c.ClusterCIDRs, c.ServiceCIDRs), map[string][]netip.Addr{c.Name: c.Addresses})
+	}
+	if err != nil {
+		return hint.Add(fmt.Errorf("vip %s: %w", c.VIP, err), "take an address of the machines' network that none has and no DHCP server gives out")
+	}
+	return nil
+}
+
+// completeSANs checks --tls-san and gives its entries their canonical spelling.
+func (c *Config) completeSANs() (err error) {
+	text := strings.Join(c.TLSSANs, ",")
+	if strings.Trim(text, ", ") == "" {
+		text = setting.None
+	}
+	if c.TLSSANs, err = setting.ParseSANs(text); err != nil {
+		return fmt.Errorf("tls-san: %w", err)
+	}
+	return nil
+}

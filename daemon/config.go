@@ -389,3 +389,6 @@ func (c Config) Save() error {
 	c.AddFlags(fs)
 	return SaveFile(datadir.ConfigPath(c.DataDir), fs)
 }
+
+// IsBehindNAT reports whether the peer that [FindPeer] has found is not reached at its addresses.
+func (c *Config) IsBehindNAT() bool { return c.behindNAT }

@@ -3,12 +3,18 @@ package daemon
 import (
 	"context"
 	"errors"
-	"net/netip"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 	"time"
 
+	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/roster"
+	"skein.dev/skein/internal/mesh/snapshot"
 )
 
 // Create makes the data directory of a new cluster's first peer: its keyring,
@@ -57,7 +63,7 @@ func (c Config) writeFirstPeer(keyring *identity.Keyring, id member.ServerID, no
 	}
 	if !c.APIOnly() {
 		var err error
-		if r.PodCIDRs, err = nthPodCIDRs(r.Settings.ClusterCIDRs, 0); err != nil {
+		if r.PodCIDRs, err = roster.NthPodCIDRs(r.Settings.ClusterCIDRs, 0); err != nil {
 			return err
 		}
 	}
@@ -71,11 +77,66 @@ func (c Config) writeFirstPeer(keyring *identity.Keyring, id member.ServerID, no
 	return r.CreateFiles(c.machine(), c.Save)
 }
 
-// podPrefix returns the prefix length of a peer's pod range: /24 with 256 addresses for
-// IPv4, /64 for IPv6.
-func podPrefix(a netip.Addr) int {
-	if a.Is4() {
-		return 24
+// CreateFrom makes the data directory of the first peer of a cluster that goes on with the
+// state and the keys of a backup. c must be complete; its cluster-wide settings are replaced
+// by the backup's. It starts nothing, and when it fails it removes what it has made, and nothing else.
+//
+// The old peers are no part of the new cluster: those that still run go on as they were, and
+// may join anew after a reset. So it has no virtual address but c.VIP: at the old one, clients of the
+// old cluster would take it for theirs.
+func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now time.Time) (err error) {
+	if err := datadir.CheckUnused(c.DataDir); err != nil {
+		return err
 	}
-	return 64
+	unfinished := filepath.Join(c.DataDir, datadir.RestoringFile)
+	if _, err := os.Stat(unfinished); err != nil { // else the store is that of a call that was cut off
+		if err := datadir.CheckNoStore(c.DataDir); err != nil {
+			return err
+		}
+	}
+	s, err := datadir.DecodeSettings(b.Keys.Settings)
+	if err != nil {
+		return err
+	}
+	c.adoptSettings(s)
+	if err := c.checkVIPFlag(); err != nil {
+		return err
+	}
+	if err := Check(ctx, c); err != nil {
+		return err
+	}
+	if err := datadir.MakePrivate(c.DataDir); err != nil {
+		return err
+	}
+	if err := datadir.SetRemainsAside(c.DataDir); err != nil {
+		return err
+	}
+	if err := atomicfile.WriteSynced(unfinished, nil, 0o600); err != nil {
+		return fmt.Errorf("begin to restore: %w", err)
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, datadir.RemoveUnfinished(c.DataDir))
+		}
+	}()
+	keyring, err := b.Keys.Keyring()
+	if err != nil {
+		return err
+	}
+	keyring.Cluster = keyring.Cluster.Restored()
+	if err := c.keyringDir().Create(keyring); err != nil {
+		return err
+	}
+	id := datadir.NewServerID()
+	if err := snapshot.RestoreStore(c.machine(), id, keyring.Cluster.Incarnation, state); err != nil {
+		return err
+	}
+	// Only now: a damaged backup must not cost the kubeconfig that was there.
+	if err := c.writeFirstPeer(keyring, id, now); err != nil {
+		return err
+	}
+	if err := atomicfile.Remove(unfinished); err != nil {
+		return fmt.Errorf("finish the restored peer: %w", err)
+	}
+	return nil
 }

@@ -4,15 +4,13 @@ import (
 	"errors"
 	"net/http"
 
-	rbacv1 "k8s.io/api/rbac/v1"
-
 	"skein.dev/skein/dashboard"
 )
 
 // serveBrowsers puts the dashboard before the API. Without it browsers are guarded all the same:
 // behind a virtual address other peers serve it from the same origin.
-func (p *peer) serveBrowsers(api http.Handler) http.Handler {
-	if p.Dashboard {
+func serveBrowsers(api http.Handler, withDashboard bool) http.Handler {
+	if withDashboard {
 		return dashboard.Wrap(api)
 	}
 	return dashboard.Guard(api)
@@ -27,6 +25,3 @@ func refuseBrowsers(authorize func(*http.Request) error) func(*http.Request) err
 		return authorize(r)
 	}
 }
-
-// listRoleBindings yields all RoleBindings of the replica; it needs no quorum.
-func (p *peer) listRoleBindings(yield func(*rbacv1.RoleBinding) bool) { p.api.RoleBindings()(yield) }

@@ -9,12 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes/fake"
 
 	"skein.dev/skein/api/component"
-	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/raftstore"
 	"skein.dev/skein/raftstore/storetest"
@@ -72,7 +70,7 @@ func TestAnEmptyReplicaIsNotTakenForTheTruth(t *testing.T) {
 				go func() { synced <- p.waitForNodes(ctx) }()
 				ended := make(chan error, 1)
 				go func() { ended <- p.keepNames(ctx) }()
-				if err := p.runInformers(ctx); err != nil {
+				if err := p.whenFilled(p.runInformers)(ctx); err != nil {
 					t.Error(err)
 				}
 				if err := <-synced; (err != nil) != blank {
@@ -87,41 +85,4 @@ func TestAnEmptyReplicaIsNotTakenForTheTruth(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestAPeerLeavesOnlyWhenItsRecordSaysSoOrHasGone(t *testing.T) {
-	m := &membership{store: storetest.New(t), records: newPeerInformer(nil)}
-	record := &v1alpha1.Peer{
-		ObjectMeta: metav1.ObjectMeta{Name: "p1"},
-		Spec:       v1alpha1.PeerSpec{ServerID: "of its data before the loss", Addresses: []string{"192.0.2.1"}, Leaving: true},
-	}
-	store := m.records.GetStore()
-	check := func(rule string, want bool) {
-		t.Helper()
-		if got := m.isLeaving(); got != want {
-			t.Errorf("%s: leaves %t", rule, got)
-		}
-	}
-	check("an empty replica", false)
-	if err := store.Add(record); err != nil {
-		t.Fatal(err)
-	}
-	check("a record of another life", false)
-	own := record.DeepCopy()
-	own.Spec.ServerID, own.Spec.Leaving = string(m.store.ServerID()), false
-	if err := store.Update(own); err != nil {
-		t.Fatal(err)
-	}
-	check("on record", false)
-	leaving := own.DeepCopy()
-	leaving.Spec.Leaving = true
-	if err := store.Update(leaving); err != nil {
-		t.Fatal(err)
-	}
-	check("its record says so", true)
-	m.wasRecorded.Store(true)
-	if err := store.Delete(leaving); err != nil {
-		t.Fatal(err)
-	}
-	check("its record has gone", true)
 }

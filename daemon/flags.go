@@ -36,7 +36,8 @@ type textSlice[T fmt.Stringer] struct {
 // sliceValue is the part of pflag that a repeatable value implements.
 var _ pflag.SliceValue = textSlice[fmt.Stringer]{}
 
-func (s textSlice[T]) Type() string   { return s.kind }
+func (s textSlice[T]) Type() string { return s.kind }
+
 func (s textSlice[T]) String() string { return strings.Join(s.GetSlice(), ",") }
 
 func (s textSlice[T]) Set(text string) error { return s.Replace(strings.Split(text, ",")) }

@@ -14,6 +14,7 @@ import (
 	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/keys"
 	"skein.dev/skein/monitor/scrape"
 	"skein.dev/skein/monitor/store"
 )
@@ -58,25 +59,32 @@ func (c *HistoryConfig) checkFlags() error {
 func (p *peer) newHistoryMesh() *history.Mesh {
 	return &history.Mesh{
 		Self: p.record.Name, View: p.pool, Copies: p.History.Copies, Log: p.log.With("component", "history"),
-		HasNode: func(name member.Name) bool { return !p.membership.apiOnly(string(name)) },
+		HasNode: func(name member.Name) bool { return !p.membership.IsAPIOnly(string(name)) },
 		Transport: &http.Transport{
-			DialTLSContext: p.dialNodeAPI, DisableCompression: true, MaxIdleConnsPerHost: 4, IdleConnTimeout: 2 * history.CopyEvery,
+			DialTLSContext: nodeAPIDialer{p.pool, p.certs, p.NodePort}.dial, DisableCompression: true, MaxIdleConnsPerHost: 4, IdleConnTimeout: 2 * history.CopyEvery,
 			MaxResponseHeaderBytes: 16 << 10, // a worker is not trusted
 		},
 	}
 }
 
-// dialNodeAPI connects to the node API of the peer that address names as its host.
-func (p *peer) dialNodeAPI(ctx context.Context, network, address string) (net.Conn, error) {
+// nodeAPIDialer reaches the node APIs of all machines.
+type nodeAPIDialer struct {
+	view  member.View
+	certs *keys.Certificates
+	port  int
+}
+
+// dial connects to the node API of the peer that address names as its host.
+func (d nodeAPIDialer) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	name, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
 	}
-	machine := member.Find(p.pool.Peers(), name)
+	machine := member.Find(d.view.Peers(), name)
 	if machine == nil || len(machine.Addresses) == 0 {
 		return nil, fmt.Errorf("no peer is called %s", name)
 	}
-	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 3 * time.Second}, Config: p.asClient(identity.UseKubeletClient)}
-	dialer.Config.RootCAs = p.keyring.trusted[identity.Serving].Pool()
-	return dialer.DialContext(ctx, network, netip.AddrPortFrom(machine.Addresses[0], uint16(p.NodePort)).String())
+	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 3 * time.Second}, Config: asClient(d.certs, identity.UseKubeletClient)}
+	dialer.Config.RootCAs = d.certs.Keyring.Trusted(identity.Serving).Pool()
+	return dialer.DialContext(ctx, network, netip.AddrPortFrom(machine.Addresses[0], uint16(d.port)).String())
 }

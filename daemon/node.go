@@ -34,6 +34,8 @@ import (
 	"skein.dev/skein/internal/host/ingressproc"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/host/podprobe"
+	"skein.dev/skein/internal/mesh/fence"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/link"
 	"skein.dev/skein/localdisk"
@@ -51,8 +53,8 @@ import (
 // components read it through the kits that makeNode is given.
 type node struct {
 	Config
-	recordMu sync.Mutex      // held while the record is changed by a daemon that runs
-	record   *datadir.Record // identity, cluster-wide settings and last known peers, as on disk
+	record   *datadir.Record // identity and cluster-wide settings, as they were at the start
+	own      *datadir.Own    // the record as it is now, with the last known peers
 	version  string
 	log      *slog.Logger
 	troubles *troubles       // parts that keep failing, as conditions of the Node
@@ -73,7 +75,7 @@ type node struct {
 	engine   *engine.Engine
 	exchange *engine.Exchange // of images, with other peers; nil: there is none
 	network  *network.Network
-	uplink   ownUplink
+	uplink   roster.Uplink
 	firewall *hostFirewall
 	router   *clusterset.Router // to linked meshes
 	proxy    *proxy.Proxy
@@ -88,7 +90,7 @@ type node struct {
 	provision      *localdisk.Provisioner
 	kubelet        *kubelet.Kubelet
 	hostPorts      lb.Feed // from kubelet to proxy
-	fencing        *podFencing
+	fencing        *fence.Pods
 	recorder       *monitor.Recorder // of metrics; nil: they are not recorded
 	logs           nodeLogs
 	historyAPI     http.ServeMux // the paths of the node API below history.Path
@@ -348,12 +350,7 @@ func runAfter(ctx context.Context, within time.Duration, ready, run func(context
 }
 
 // listSeedAddresses returns the addresses at which the other peers were last dialed.
-func (n *node) listSeedAddresses() []netip.Addr {
-	n.recordMu.Lock()
-	seeds := n.record.Seeds
-	n.recordMu.Unlock()
-	return hostaddr.OfPeers(seeds)
-}
+func (n *node) listSeedAddresses() []netip.Addr { return hostaddr.OfPeers(n.own.Read().Seeds) }
 
 // followAddresses ends the daemon when the machine has moved. Addresses that a flag has set only change with it.
 func (n *node) followAddresses(ctx context.Context) error {
@@ -375,4 +372,20 @@ type agentDirs struct {
 	kubelet string // pods' volumes, and the sockets of plugins
 	logs    string // a directory for each pod
 	links   string // a link for each container
+}
+
+// proxyVIP has the kernel lead connections to the virtual address to this peer's own API. Each peer
+// does, so that none has anything to prepare when it takes the address over.
+func (n *node) proxyVIP(vip netip.Addr) {
+	if n.proxy != nil {
+		n.proxy.SetVIP(vip, netip.AddrPortFrom(hostaddr.FindOfFamily(n.Addresses, vip), uint16(n.Port)))
+	}
+}
+
+// listNodeAddresses returns the addresses of this machine's Node.
+func (n *node) listNodeAddresses() []netip.Addr {
+	if n.record.BehindNAT {
+		return []netip.Addr{network.AddressBehindNAT(n.record.PodCIDRs)}
+	}
+	return n.Addresses
 }

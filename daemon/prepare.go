@@ -25,6 +25,7 @@ import (
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/mesh/join"
 	"skein.dev/skein/internal/noproxy"
 )
 
@@ -115,7 +116,7 @@ func FixedFlags() []string { return slices.Sorted(maps.Keys(fixedSettings())) }
 func (c *Config) Resume(flags *pflag.FlagSet) error {
 	kept, err := FindPeer(c.DataDir)
 	if err == nil {
-		err = finishClassChange(kept)
+		err = join.FinishClassChange(kept.machine())
 	}
 	if err != nil {
 		return err

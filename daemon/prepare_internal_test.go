@@ -2,12 +2,16 @@ package daemon
 
 import (
 	"errors"
+	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"skein.dev/skein/engine/programs"
+	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
 )
 
@@ -53,4 +57,60 @@ func TestWhoStartsAPeerKeepsHisEnvironmentToHimself(t *testing.T) {
 	if got, want := filterEnv(env), []string{"PATH=/bin", "https_proxy=http://p", "LC_ALL=C", "GOGC=50"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
+}
+
+func TestADataDirectoryThatWasOpenToAllIsMadePrivate(t *testing.T) {
+	dir, err := os.MkdirTemp("", "sk-") //nolint:usetesting // sockets need a short path
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	c := DefaultConfig()
+	c.Name, c.DataDir, c.StateDir, c.Kubeconfig, c.Engine = "p", filepath.Join(dir, "data"), filepath.Join(dir, "run"), filepath.Join(dir, "kubeconfig.yaml"), NoEngine
+	c.Addresses, c.Port = []netip.Addr{netip.MustParseAddr("127.0.0.4")}, findFreePort(t)
+	c.GuardPort = findFreePort(t)
+	check := func(when string) {
+		t.Helper()
+		i, err := os.Stat(c.DataDir)
+		if err != nil || i.Mode().Perm() != 0o700 {
+			t.Errorf("%s: %v, %v; want 0700", when, i.Mode(), err)
+		}
+	}
+	open := func() {
+		t.Helper()
+		if err := os.MkdirAll(c.DataDir, 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Chmod(c.DataDir, 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	open()
+	keyring, err := identity.NewKeyring(time.Now())
+	if err == nil {
+		err = c.keyringDir().Create(keyring) // an earlier call was killed
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := Create(t.Context(), c, time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	check("made")
+	open()
+	if _, err := Prepare(t.Context(), c, "/bin/true"); err != nil {
+		t.Fatal(err)
+	}
+	check("started")
+}
+
+// findFreePort returns a port that no address of the machine uses.
+func findFreePort(t *testing.T) int {
+	t.Helper()
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", ":0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	return int(netip.MustParseAddrPort(l.Addr().String()).Port())
 }

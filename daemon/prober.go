@@ -14,6 +14,7 @@ import (
 	"skein.dev/skein/gossip"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/keys"
 	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore"
 )
@@ -22,7 +23,7 @@ import (
 // store need of the network.
 type peerDialer struct {
 	dialer      *link.Dialer
-	keyring     *liveKeyring
+	keyring     *keys.Keyring
 	certificate func() (*tls.Certificate, error)
 	guardPort   int
 	nodePort    int

@@ -5,16 +5,22 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"path/filepath"
+	"time"
 
 	"skein.dev/skein/api/atomicfile"
-	"skein.dev/skein/api/hint"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/cgroups"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/host/teardown"
+	"skein.dev/skein/internal/mesh/keys"
+	"skein.dev/skein/internal/mesh/leave"
+	"skein.dev/skein/internal/mesh/recovery"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/link"
-	"skein.dev/skein/raftstore"
 )
 
 // ExitCode returns the exit status for the error of [Run]. The guard does not restart a
@@ -57,24 +63,18 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 	if r.Worker {
 		return runWorker(ctx, c, r, version, log)
 	}
-	if err := finishSiblingJoin(c, r); err != nil {
+	if err := recovery.FinishSiblingJoin(c.machine(), r); err != nil {
 		return err
 	}
 	keyring, err := c.keyringDir().Load()
 	if err != nil {
 		return parts.Fatal(err)
 	}
-	if err := carryOutRecovery(c, r, keyring); err != nil {
+	if err := recovery.CarryOut(c.machine(), r, keyring); err != nil {
 		return err
 	}
-	live := newLiveKeyring(keyring)
-	certs := &certificates{config: c, record: r, keyring: live, log: log.With("component", "certificates")}
 	c.adoptSettings(r.Settings)
-	p := &peer{
-		node:    node{Config: c, record: r, version: version, log: log, troubles: newTroubles()},
-		keyring: live, certs: certs, links: &link.Links{},
-	}
-	p.failures = parts.NewFailures(c.StateDir)
+	p := newFullPeer(c, r, keyring, version, log)
 	if err := p.writeIncarnation(keyring.Cluster.Incarnation); err != nil {
 		return err
 	}
@@ -82,67 +82,38 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 		return err
 	}
 	go p.servePulse(ctx)
-	if waitForClock(ctx, keyring.Signer(identity.Peers).Cert.NotBefore, log, p.failures.ReporterFor("clock")) != nil {
+	if keys.WaitForClock(ctx, keyring.Signer(identity.Peers).Cert.NotBefore, log, p.failures.ReporterFor("clock")) != nil {
 		return nil //nolint:nilerr // ctx has ended
 	}
-	if err := certs.renewDue(ctx); err != nil {
+	if err := p.certs.RenewDue(ctx); err != nil {
 		return err
 	}
 	log.InfoContext(ctx, "peer starts", "peer", r.Name, "version", version, "addresses", c.Addresses)
 	return p.runOrRejoin(ctx)
 }
 
+// newFullPeer returns a peer with what it needs before there is a store.
+func newFullPeer(c Config, r *datadir.Record, keyring *identity.Keyring, version string, log *slog.Logger) *peer {
+	own, live := datadir.NewOwn(c.DataDir, r), keys.NewKeyring(keyring)
+	certs := keys.NewCertificates(keys.Config{Machine: c.machine(), Own: own, Keyring: live, Links: &link.Links{}, Log: log.With("component", "certificates")})
+	return &peer{
+		node:    node{Config: c, record: r, own: own, version: version, log: log, troubles: newTroubles(), failures: parts.NewFailures(c.StateDir)},
+		keyring: live, certs: certs, fetcher: keys.NewFetcher(certs, log), gate: roster.NewGate(live.IsNewKey),
+		standing: &recovery.Member{Machine: c.machine(), Own: own, Keys: certs, Log: log},
+	}
+}
+
 // runOrRejoin runs the peer, or makes it a new server of the store if it cannot be the old one.
 func (p *peer) runOrRejoin(ctx context.Context) error {
-	// Before anything else: the others do not speak to a peer by old keys.
-	if removed, err := p.catchUpKeys(ctx, p.useKeyringAtStart); err != nil {
-		return err
-	} else if removed {
+	err := p.fetcher.CatchUp(ctx) // before anything else: the others do not speak to a peer by old keys
+	if err == nil {
+		err = p.standing.Settle(ctx)
+	}
+	if err == nil {
+		err = p.standing.HandleEnd(ctx, p.run(ctx))
+	}
+	if errors.Is(err, roster.ErrRemoved) {
 		return p.endRemovedPeer(ctx)
-	}
-	recovered := p.findRecoveredMesh(ctx, nil)
-	if recovered != nil { // from now on only that mesh is asked
-		p.record.Seeds = []identity.PeerAddress{recovered.at}
-	}
-	switch p.findStanding(ctx, asOfAny, asOfNow) {
-	case standingRemoved:
-		return p.endRemovedPeer(ctx)
-	case standingForgotten:
-		if err := p.askReadmission(ctx); err != nil {
-			return err
-		}
-	case standingWorker:
-		if err := p.restoreOwnSpec(ctx); err != nil {
-			return err
-		}
-	case standingRecorded, standingUnclear:
-	}
-	if recovered != nil {
-		if err := p.joinRecoveredMesh(ctx, recovered); err != nil {
-			return err
-		}
-		return errBeginsAnew
-	}
-	if p.record.Next != "" {
-		err := p.becomeNewServer(ctx)
-		if err == nil {
-			return errBeginsAnew
-		}
-		if parts.IsFatal(err) {
-			return err
-		}
-		// Without this peer there may be no quorum to ask, and its data may be back.
-		p.log.WarnContext(ctx, "the mesh cannot let this peer in as a new server yet, trying the old one's data", "err", err)
-	}
-	err := p.run(ctx)
-	if errors.Is(err, errRemoved) {
-		return p.endRemovedPeer(ctx)
-	}
-	if errors.Is(err, raftstore.ErrOtherVersion) {
-		return parts.Fatal(hint.Add(err, "start the version of skein that ran here last; nothing was changed"))
-	}
-	if errors.Is(err, raftstore.ErrLost) && !errors.Is(err, parts.ErrEndless) && ctx.Err() == nil {
-		return p.rejoinAsNewServer(ctx, err)
 	}
 	return err
 }
@@ -196,4 +167,30 @@ func (n *node) writeIncarnation(incarnation string) error {
 		return fmt.Errorf("write incarnation: %w", err)
 	}
 	return nil
+}
+
+// endRemovedPeer ends the pods of this peer, which the others have removed and which run
+// elsewhere now, writes that down, and returns why the daemon does not start again.
+// In this order: a daemon that is killed in between finds out once more.
+func (n *node) endRemovedPeer(ctx context.Context) error {
+	f := &datadir.Farewell{Since: time.Now(), Removed: true}
+	if !n.APIOnly() {
+		left := leave.HasLeftByItself(n.DataDir)
+		n.failures.ReporterFor("membership")(fmt.Errorf("%w, so it stops its pods", roster.ErrRemoved)) // for who has started it
+		if err := teardown.StopRemovedPods(ctx, n.forTeardown()); err != nil {
+			n.log.DebugContext(ctx, "not all containers have stopped in order", "err", err)
+		}
+		if left && ctx.Err() != nil { // `skein leave` has stopped the daemon, and goes on with them
+			return datadir.ExplainGone(&datadir.Farewell{Since: f.Since}, n.record.Name)
+		}
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), parts.EndWithin)
+		defer cancel()
+		if err := cgroups.Kill(ctx, filepath.Join(n.CgroupParent, "kubepods")); err != nil {
+			return fmt.Errorf("end the pods of a peer that was removed: %w", err)
+		}
+	}
+	if err := datadir.WriteFarewell(n.DataDir, f); err != nil {
+		n.log.WarnContext(ctx, "the next start has to ask again whether this is a peer", "err", err)
+	}
+	return datadir.ExplainGone(f, n.record.Name)
 }

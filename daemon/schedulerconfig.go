@@ -38,15 +38,15 @@ func (c *Config) readSchedulerFile() (string, error) {
 
 // publishSchedulerFile makes this peer's file the mesh's configuration, unless that has one. No
 // scheduler reads a file: pods would be placed by the luck of who holds the role.
-func (p *peer) publishSchedulerFile(ctx context.Context) error {
-	text, err := p.readSchedulerFile()
+func (n *node) publishSchedulerFile(ctx context.Context) error {
+	text, err := n.readSchedulerFile()
 	if err != nil { // it was spoilt after the command had checked it
-		p.log.ErrorContext(ctx, "scheduler's file is not read", "err", err)
+		n.log.ErrorContext(ctx, "scheduler's file is not read", "err", err)
 		<-ctx.Done()
 		return nil
 	}
-	parts.Retry(ctx, p.log, "publish the scheduler's configuration", func(ctx context.Context) error {
-		all := p.client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
+	parts.Retry(ctx, n.log, "publish the scheduler's configuration", func(ctx context.Context) error {
+		all := n.client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
 		m, err := all.Get(ctx, setting.SchedulerConfigMap, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			m, err = all.Create(ctx, &corev1.ConfigMap{
@@ -54,8 +54,8 @@ func (p *peer) publishSchedulerFile(ctx context.Context) error {
 			}, metav1.CreateOptions{})
 		}
 		if err == nil && m.Data[setting.SchedulerConfigKey] != text {
-			p.log.WarnContext(ctx, "scheduler's file is not followed, the mesh has another configuration: edit that, or delete it and start again",
-				"file", p.SchedulerConfig, "configMap", m.Namespace+"/"+m.Name)
+			n.log.WarnContext(ctx, "scheduler's file is not followed, the mesh has another configuration: edit that, or delete it and start again",
+				"file", n.SchedulerConfig, "configMap", m.Namespace+"/"+m.Name)
 		}
 		return err
 	})

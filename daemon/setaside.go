@@ -14,6 +14,7 @@ import (
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/teardown"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/internal/setaside"
 )
 
@@ -46,7 +47,7 @@ func setAsidePart(n *node) Part {
 
 // isHealthyMember reports whether the peer does its work in a mesh that has a quorum.
 func isHealthyMember(ctx context.Context, n *node) bool {
-	ctx, cancel := context.WithTimeout(ctx, statusWithin)
+	ctx, cancel := context.WithTimeout(ctx, roster.StatusWithin)
 	defer cancel()
 	_, err := n.client.CoreV1().Nodes().Get(ctx, string(n.record.Name), metav1.GetOptions{}) // a linearizable read
 	return err == nil && n.checkWell() == nil

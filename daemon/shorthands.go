@@ -6,10 +6,13 @@ import (
 	"net/netip"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/role"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/host/teardown"
+	"skein.dev/skein/internal/mesh/roster"
 )
 
 // The components' adapters call these by short names.
@@ -46,4 +49,27 @@ func loadRecord(dataDir string) (*record, error) {
 		return nil, err
 	}
 	return &record{r.Name, settings{r.Settings}}, nil
+}
+
+const (
+	statusWithin = roster.StatusWithin
+	asOfAny      = "0" // the resource version of a read that any replica may answer
+)
+
+var errUnknownPeer = roster.ErrUnknownPeer
+
+func rolesOf(p *v1alpha1.Peer) []role.Name { return roster.RolesOf(p) }
+
+func dialAddress(p *v1alpha1.Peer, seen member.Peer) string { return roster.DialAddress(p, seen) }
+
+// membership is the peer's roster. Its own methods may be taken as values before the roster is made.
+type membership struct{ *roster.Roster }
+
+func (m *membership) listPeers() []*v1alpha1.Peer                   { return m.ListPeers() }
+func (m *membership) findPeer(name string) *v1alpha1.Peer           { return m.FindPeer(name) }
+func (m *membership) seenByGossip() map[member.ServerID]member.Peer { return m.SeenByGossip() }
+func (m *membership) nodeAddresses() []netip.Addr                   { return m.NodeAddresses() }
+
+func (m *membership) addressesWhere(is func(*v1alpha1.Peer) bool) []netip.Addr {
+	return m.AddressesWhere(is)
 }

@@ -16,10 +16,10 @@ func newQuotaMeter(p *peer) *storequota.Meter {
 	return &storequota.Meter{
 		Replica: p.store, PodPrefix: registry.StorePrefix(corev1.Resource("pods")),
 		ListMemory: func() []int64 {
-			if p.membership.records == nil {
+			if p.membership.Roster == nil {
 				return []int64{readOwnMemory()}
 			}
-			return append(listFullPeersMemory(p.membership.listPeers(), p.informers.Core().V1().Nodes().Lister()), readOwnMemory())
+			return append(listFullPeersMemory(p.membership.ListPeers(), p.informers.Core().V1().Nodes().Lister()), readOwnMemory())
 		},
 	}
 }

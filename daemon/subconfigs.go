@@ -3,12 +3,14 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"fmt"
 
 	"skein.dev/skein/engine"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/preflight"
 	"skein.dev/skein/internal/host/teardown"
+	"skein.dev/skein/internal/mesh/join"
 )
 
 // The packages under internal/ do not know Config. Each gets the few settings that it goes by.
@@ -57,3 +59,21 @@ func (c *Config) adoptSettings(s datadir.Settings) {
 
 // keyringDir returns the directory of the peer's certificates and authorities.
 func (c Config) keyringDir() identity.Dir { return c.machine().Keys() }
+
+func (c Config) forJoin() join.Applicant {
+	return join.Applicant{
+		Config: c.forPreflight(), Wanted: c.sharedSettings(), Given: c.given, VIP: c.VIP,
+		Volumes: func() string {
+			if n := CountVolumes(c); n > 0 {
+				return fmt.Sprintf("%d in %s", n, c.volumesPath())
+			}
+			return ""
+		},
+		SaveConfig: func(m datadir.Machine, s datadir.Settings) error {
+			joined := c
+			joined.DataDir, joined.Kubeconfig = m.DataDir, m.Kubeconfig
+			joined.adoptSettings(s)
+			return joined.Save()
+		},
+	}
+}

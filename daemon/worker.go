@@ -3,10 +3,10 @@ package daemon
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -22,7 +22,6 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
-	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/metrics"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/engine"
@@ -30,7 +29,10 @@ import (
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/heap"
+	"skein.dev/skein/internal/host/nodeauth"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/mesh/roster"
+	"skein.dev/skein/internal/mesh/workers"
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/link"
 	"skein.dev/skein/link/presence"
@@ -40,18 +42,17 @@ import (
 // worker is one running worker: a node whose components read the cluster's state through a
 // full peer, each as an ordinary client of its API.
 //
-//	components ─ https://127.0.0.1:6443 ─ apiForwarder ─ the API of the home
-//	pod network, proxy, DNS ─ fullPeers ─ the home's reports: who is where, and lives
+//	components ─ https://127.0.0.1:6443 ─ workers.Forwarder ─ the API of the home
+//	pod network, proxy, DNS ─ workers.FullPeers ─ the home's reports: who is where, and lives
 //
 // It holds one key, its own. What it may do is what its node may, and a little more to read
 // (role system:skein-worker).
 type worker struct {
 	node
 
-	certs      *workerCertificates
-	peers      *fullPeers
-	forwarder  *apiForwarder
-	listener   net.Listener
+	certs      *workers.Certificates
+	peers      *workers.FullPeers
+	forwarder  *workers.Forwarder
 	isVerified atomic.Bool // the informers have had all pods of this node that the mesh has
 
 	monitorDefinitions []cache.SharedIndexInformer
@@ -59,20 +60,17 @@ type worker struct {
 
 // runWorker runs the worker that r describes until ctx ends.
 func runWorker(ctx context.Context, c Config, r *datadir.Record, version string, log *slog.Logger) error {
-	certs := &workerCertificates{config: c, log: log.With("component", "certificates"), wanted: make(chan string, 1)}
-	if err := certs.loadKeys(); err != nil {
+	c.adoptSettings(r.Settings)
+	w := &worker{node: node{
+		Config: c, record: r, own: datadir.NewOwn(c.DataDir, r), version: version, log: log, troubles: newTroubles(), failures: parts.NewFailures(c.StateDir),
+	}}
+	var err error
+	if w.certs, err = workers.LoadCertificates(c.machine(), w.listNodeAddresses()[0], log.With("component", "certificates")); err != nil {
 		return parts.Fatal(err)
 	}
-	c.adoptSettings(r.Settings)
-	w := &worker{
-		node:  node{Config: c, record: r, version: version, log: log, troubles: newTroubles(), failures: parts.NewFailures(c.StateDir)},
-		certs: certs,
-	}
-	certs.address = w.listNodeAddresses()[0]
-	if err := w.writeIncarnation(certs.keys().Cluster.Incarnation); err != nil {
+	if err := w.writeIncarnation(w.certs.Current().Cluster.Incarnation); err != nil {
 		return err
 	}
-	var err error
 	if w.sockets, err = guard.InheritedSockets(); err != nil {
 		return err
 	}
@@ -82,7 +80,7 @@ func runWorker(ctx context.Context, c Config, r *datadir.Record, version string,
 	}
 	go w.servePulse(ctx)
 	err = parts.Run(ctx, log, w.listParts())
-	if errors.Is(err, errRemoved) {
+	if errors.Is(err, roster.ErrRemoved) {
 		return w.endRemovedPeer(ctx)
 	}
 	return err
@@ -91,16 +89,15 @@ func runWorker(ctx context.Context, c Config, r *datadir.Record, version string,
 // makeParts makes all components; none runs yet.
 func (w *worker) makeParts(ctx context.Context) error {
 	var err error
-	if w.listener, err = openForwarder(ctx, w.Port); err != nil {
+	if w.forwarder, err = workers.OpenForwarder(ctx, w.Port, w.log.With("component", "api")); err != nil {
 		return err
 	}
 	w.clients, w.feed = link.NewAPIClients(), &network.Feed{}
-	w.peers = newFullPeers(w.record.Seeds)
-	w.forwarder = &apiForwarder{listener: w.listener, home: w.peers.findHome, log: w.log.With("component", "api"), conns: map[net.Conn]member.ServerID{}}
-	w.peers.name, w.peers.hello = w.record.Name, presence.Hello{Boot: rand.Text(), Version: w.version, Authorities: w.certs.keys().HashAuthorities()}
-	w.peers.tls, w.peers.feed, w.peers.save = w.certs.asClient, w.feed, w.saveSeeds
-	w.peers.moved, w.peers.authorities, w.certs.renewed = w.forwarder.closeExcept, w.certs.compareAuthorities, w.peers.sayAuthorities
-	w.peers.log = w.log.With("component", "membership")
+	w.peers = workers.NewFullPeers(workers.FullPeersConfig{
+		Name: w.record.Name, Known: w.record.Seeds, TLS: w.certs.AsClient, Feed: w.feed, Save: w.saveSeeds,
+		Hello: presence.Hello{Boot: rand.Text(), Version: w.version, Authorities: w.certs.Current().HashAuthorities()},
+		Moved: w.forwarder.CloseExcept, Authorities: w.certs.CompareAuthorities, Log: w.log.With("component", "membership"),
+	})
 	w.view, w.replicaVerified = w.peers, w.isVerified.Load
 	if w.client, err = kubernetes.NewForConfig(w.clientConfig("system:node:" + string(w.record.Name))); err != nil {
 		return err
@@ -116,7 +113,7 @@ func (w *worker) makeParts(ctx context.Context) error {
 		return err
 	}
 	w.exchange, err = engine.NewExchange(engine.ExchangeConfig{
-		Engine: w.engine, Prefix: workerImagesPath, Peers: w.peers.listAnswering, Dial: w.peers.dialByName, Log: w.log.With("component", "images"),
+		Engine: w.engine, Prefix: workers.ImagesPath, Peers: w.peers.ListAnswering, Dial: w.peers.DialByName, Log: w.log.With("component", "images"),
 	})
 	if err != nil {
 		return err
@@ -132,11 +129,13 @@ func (w *worker) makeParts(ctx context.Context) error {
 
 // listParts returns all components in start order; they stop in reverse.
 func (w *worker) listParts() []Part {
+	forward := func(ctx context.Context) error { return w.forwarder.Run(ctx, w.peers.FindHome) }
+	renew := func(ctx context.Context) error { return w.certs.Run(ctx, w.peers.SayAuthorities) }
 	all := []Part{
-		{Name: "api", Run: w.forwarder.Run},                    // first: all others ask the API through it
+		{Name: "api", Run: forward},                            // first: all others ask the API through it
 		{Name: "firewall", Run: w.firewall.run, Restart: true}, // before all that waits for the full peers
 		{Name: "membership", Run: w.peers.Run},                 // which full peer that is; ends the worker when the mesh has removed it
-		{Name: "certificates", Run: w.certs.Run},               // one that has expired opens nothing but its own renewal
+		{Name: "certificates", Run: renew},                     // one that has expired opens nothing but its own renewal
 		{Name: "addresses", Run: w.followAddresses},            // ends the worker when the machine has moved
 		{Name: "informers", Run: w.runInformers},               // all components read from them
 		{Name: "verify", Run: w.verifyPods},                    // until then no pod is ended that the informers do not show
@@ -161,15 +160,25 @@ func (w *worker) listParts() []Part {
 func (w *worker) clientConfig(component string) *rest.Config {
 	keys := w.keyringDir()
 	return &rest.Config{
-		Host: ownAPI(w.Port), UserAgent: "skein/" + component, QPS: -1, WarningHandler: rest.NoWarnings{},
+		Host: workers.OwnAPI(w.Port), UserAgent: "skein/" + component, QPS: -1, WarningHandler: rest.NoWarnings{},
 		// client-go reads the file again when it has changed.
 		TLSClientConfig: rest.TLSClientConfig{
-			CAData: w.certs.keys().Authorities[identity.Serving], CertFile: keys.Path(identity.UseWorker), KeyFile: keys.Path(identity.UseWorker),
+			CAData: w.certs.Current().Authorities[identity.Serving], CertFile: keys.Path(identity.UseWorker), KeyFile: keys.Path(identity.UseWorker),
 		},
 		ContentConfig: rest.ContentConfig{
 			ContentType: "application/vnd.kubernetes.protobuf", AcceptContentTypes: "application/vnd.kubernetes.protobuf,application/json",
 		},
 	}
+}
+
+// newNodeAPI serves the node API with the worker's certificate, and asks a full peer for its clients' rights.
+func (w *worker) newNodeAPI() (nodeAPI, error) {
+	authorize, err := nodeauth.Delegate(nodeauth.Config{
+		Node: string(w.record.Name), ClientCA: w.certs.Current().Authorities[identity.Clients], Client: w.client, Known: w.knowClient,
+	})
+	return nodeAPI{authorize: authorize, serving: &tls.Config{
+		MinVersion: tls.VersionTLS12, ClientAuth: tls.RequestClientCert, ClientCAs: w.certs.NewPool(identity.Clients), GetCertificate: w.certs.PresentServer,
+	}}, err
 }
 
 // newKits returns the maker of a component's clients.
@@ -246,24 +255,17 @@ func (w *worker) verifyPods(ctx context.Context) error {
 
 // saveSeeds keeps where the full peers are for the next start.
 func (w *worker) saveSeeds(full []identity.PeerAddress) error {
-	w.recordMu.Lock()
-	defer w.recordMu.Unlock()
-	if slices.Equal(full, w.record.Seeds) {
-		return nil
-	}
-	now := *w.record
-	now.Seeds = full
-	if err := now.Write(w.DataDir); err != nil {
-		return err
-	}
-	w.record.Seeds = full
-	return nil
+	return w.own.Change(func(r *datadir.Record) bool {
+		differs := !slices.Equal(full, r.Seeds)
+		r.Seeds = full
+		return differs
+	})
 }
 
 // sayGoodbye tells the full peers that this daemon stops, when ctx ends.
 func (w *worker) sayGoodbye(ctx context.Context) error {
 	<-ctx.Done()
-	w.peers.sayBye()
+	w.peers.SayBye()
 	return nil
 }
 

@@ -1,4 +1,4 @@
-package daemon
+package nodeauth
 
 import (
 	"net/http"
@@ -7,36 +7,7 @@ import (
 
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
-
-	"skein.dev/skein/identity"
 )
-
-// authorizeNodeAPI decides about a request to the node API as a kubelet does
-// that delegates to the API server: by certificate or token, and by the
-// caller's rights on this node. The API server is asked in this process, so
-// that it costs nothing and works without quorum. The API servers of the mesh
-// themselves need no RBAC rights, which a user could delete.
-func (p *peer) authorizeNodeAPI(r *http.Request) error {
-	byToken := r.Header.Get("Authorization") != "" // Identify takes it away
-	u, err := p.identifyClient(r)
-	if err != nil {
-		return err
-	}
-	if !byToken && u.GetName() == identity.KubeletClientUser {
-		return nil
-	}
-	return p.api.Allow(r.Context(), nodeAttributes(string(p.record.Name), u, r)...)
-}
-
-// knowClient keeps the connection that u has from the address. Administrators
-// have no limit, so that they get in when other users have exhausted theirs.
-func (n *node) knowClient(remoteAddr string, u user.Info) {
-	name := u.GetName()
-	if slices.Contains(u.GetGroups(), user.SystemPrivilegedGroup) {
-		name = ""
-	}
-	n.clients.Know(remoteAddr, name)
-}
 
 // nodeRights are the subresources of nodes that open a path of the node API
 // and all below it, as kubelet authorization documents them; what is not here
@@ -65,8 +36,8 @@ type nodeRight struct {
 // them with GET: the right to read, which monitoring agents have, must not be enough.
 func streamPaths() []string { return []string{"/exec/", "/attach/", "/portForward/"} }
 
-// nodeAttributes are the rights of which one is needed for r.
-func nodeAttributes(node string, u user.Info, r *http.Request) []authorizer.Attributes {
+// Attributes are the rights of which one is needed for r.
+func Attributes(node string, u user.Info, r *http.Request) []authorizer.Attributes {
 	verb := map[string]string{
 		http.MethodPost: "create", http.MethodGet: "get", http.MethodPut: "update", http.MethodPatch: "patch", http.MethodDelete: "delete",
 	}[r.Method]

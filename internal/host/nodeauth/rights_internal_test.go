@@ -1,4 +1,4 @@
-package daemon
+package nodeauth
 
 import (
 	"net/http"
@@ -31,7 +31,7 @@ func TestNodeAPIAsksForTheRightsOfAKubelet(t *testing.T) {
 	for request, want := range rows {
 		method, path, _ := strings.Cut(request, " ")
 		var got []string
-		for _, a := range nodeAttributes("n", u, httptest.NewRequestWithContext(t.Context(), method, path, http.NoBody)) {
+		for _, a := range Attributes("n", u, httptest.NewRequestWithContext(t.Context(), method, path, http.NoBody)) {
 			if a.GetResource() != "nodes" || a.GetName() != "n" || !a.IsResourceRequest() || a.GetUser() != user.Info(u) {
 				t.Errorf("%s: asks for %+v", request, a)
 			}

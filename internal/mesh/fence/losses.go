@@ -1,4 +1,4 @@
-package daemon
+package fence
 
 import (
 	"context"
@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"sync"
 	"time"
 
 	"skein.dev/skein/api/fencing"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/internal/mesh/wire"
 	"skein.dev/skein/link"
 )
 
@@ -20,14 +20,14 @@ import (
 // there is one, nobody renews the lease of that machine's pods (api/fencing).
 const lossKeys = "/skein/lost/"
 
-// losses keeps on record which machines are lost. It implements nodelifecycle.Losses.
-type losses struct{ store store.Store }
+// Losses keeps on record which machines are lost. It implements nodelifecycle.Losses.
+type Losses struct{ Store store.Store }
 
 // RecordLoss records that the peer is lost, and returns the revision of the record. It is the
 // old one's if there is one.
-func (l losses) RecordLoss(ctx context.Context, peer string) (int64, error) {
+func (l Losses) RecordLoss(ctx context.Context, peer string) (int64, error) {
 	key := lossKeys + peer
-	r, err := l.store.Propose(ctx, store.Txn{
+	r, err := l.Store.Propose(ctx, store.Txn{
 		Compare: []store.Compare{{Key: key}},
 		Ops:     []store.Op{{Key: key, Value: []byte(time.Now().Format(time.RFC3339))}}, // for humans
 	})
@@ -42,10 +42,10 @@ func (l losses) RecordLoss(ctx context.Context, peer string) (int64, error) {
 	return int64(r.Conflict.ModRevision), nil
 }
 
-// findFenced returns when the pods of a peer that is recorded as lost have ended, if their lease
+// FindFenced returns when the pods of a peer that is recorded as lost have ended, if their lease
 // is valid for d; zero if there is no record. It reads this replica.
-func (l losses) findFenced(peer member.Name, d time.Duration) time.Time {
-	kv := l.store.Local().Get(lossKeys + string(peer))
+func (l Losses) FindFenced(peer member.Name, d time.Duration) time.Time {
+	kv := l.Store.Local().Get(lossKeys + string(peer))
 	if kv == nil {
 		return time.Time{}
 	}
@@ -56,12 +56,12 @@ func (l losses) findFenced(peer member.Name, d time.Duration) time.Time {
 	return at.Add(fencing.LossWait(d))
 }
 
-// forgetLoss deletes the record of a peer that is no longer of the mesh.
-func (l losses) forgetLoss(ctx context.Context, peer member.Name) error {
-	if l.store.Local().Get(lossKeys+string(peer)) == nil {
+// ForgetLoss deletes the record of a peer that is no longer of the mesh.
+func (l Losses) ForgetLoss(ctx context.Context, peer member.Name) error {
+	if l.Store.Local().Get(lossKeys+string(peer)) == nil {
 		return nil
 	}
-	if _, err := l.store.Propose(ctx, store.Txn{Ops: []store.Op{{Key: lossKeys + string(peer), Delete: true}}}); err != nil {
+	if _, err := l.Store.Propose(ctx, store.Txn{Ops: []store.Op{{Key: lossKeys + string(peer), Delete: true}}}); err != nil {
 		return fmt.Errorf("forget the loss of %s: %w", peer, err)
 	}
 	return nil
@@ -69,8 +69,8 @@ func (l losses) forgetLoss(ctx context.Context, peer member.Name) error {
 
 // LossStands reports whether the record of that revision is still there, by a linearizable
 // read that begins now.
-func (l losses) LossStands(ctx context.Context, peer string, revision int64) (bool, error) {
-	view, err := l.store.Current(ctx)
+func (l Losses) LossStands(ctx context.Context, peer string, revision int64) (bool, error) {
+	view, err := l.Store.Current(ctx)
 	if err != nil {
 		return false, fmt.Errorf("read the loss of %s: %w", peer, err)
 	}
@@ -82,10 +82,10 @@ func (l losses) LossStands(ctx context.Context, peer string, revision int64) (bo
 // time on at which it asked. A machine that asks, and whose guard lives, is not lost, so the
 // record goes first; and only a read that began after the request, and finds none, allows
 // anything.
-func (l losses) renewLease(ctx context.Context, peer member.Name, r fencing.Request) error {
+func (l Losses) renewLease(ctx context.Context, peer member.Name, r fencing.Request) error {
 	key := lossKeys + string(peer)
 	for {
-		view, err := l.store.Current(ctx)
+		view, err := l.Store.Current(ctx)
 		if err != nil {
 			return err
 		}
@@ -96,7 +96,7 @@ func (l losses) renewLease(ctx context.Context, peer member.Name, r fencing.Requ
 		if r.Unattended {
 			return errors.New("the machine is recorded as lost, and Skein does not run there")
 		}
-		if _, err := l.store.Propose(ctx, store.Txn{
+		if _, err := l.Store.Propose(ctx, store.Txn{
 			Compare: []store.Compare{{Key: key, ModRevision: kv.ModRevision}},
 			Ops:     []store.Op{{Key: key, Delete: true}},
 		}); err != nil {
@@ -108,50 +108,27 @@ func (l losses) renewLease(ctx context.Context, peer member.Name, r fencing.Requ
 // renewWithin bounds the answer to one request.
 const renewWithin = 5 * time.Second
 
-func (p *peer) serveLeases(ctx context.Context) error {
-	return losses{p.store}.serveRequests(ctx, p.port.Listener(link.Lease), p.log.With("component", "leases"))
-}
-
-// serveRequests answers the watchdogs of all machines until ctx ends.
-func (l losses) serveRequests(ctx context.Context, port net.Listener, log *slog.Logger) error {
-	var conns sync.WaitGroup
-	defer conns.Wait()
-	defer context.AfterFunc(ctx, func() { _ = port.Close() })()
-	for {
-		c, err := port.Accept()
-		if ctx.Err() != nil {
-			if err == nil {
-				_ = c.Close()
+// ServeLeases answers the watchdogs of all machines until ctx ends.
+func (l Losses) ServeLeases(ctx context.Context, port net.Listener, log *slog.Logger) error {
+	return wire.ServePeers(ctx, port, log, func(peer *link.Conn) {
+		defer peer.Close()
+		defer context.AfterFunc(ctx, func() { _ = peer.Close() })()
+		for in := json.NewDecoder(peer); ; {
+			var r fencing.Request
+			if in.Decode(&r) != nil {
+				return
 			}
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("accept requests for leases: %w", err)
-		}
-		peer, ok := c.(*link.Conn)
-		if !ok {
-			return errors.Join(errors.New("accept requests for leases: the connection names no peer"), c.Close())
-		}
-		conns.Go(func() {
-			defer peer.Close()
-			defer context.AfterFunc(ctx, func() { _ = peer.Close() })()
-			for in, out := json.NewDecoder(peer), json.NewEncoder(peer); ; {
-				var r fencing.Request
-				if in.Decode(&r) != nil {
-					return
-				}
-				call, cancel := context.WithTimeout(ctx, renewWithin)
-				err := l.renewLease(call, peer.Remote().Name, r)
-				cancel()
-				a := fencing.Answer{Renewed: err == nil}
-				if err != nil {
-					a.Reason = err.Error()
-					log.DebugContext(ctx, "a lease was not renewed", "peer", peer.Remote().Name, "err", err)
-				}
-				if out.Encode(a) != nil {
-					return
-				}
+			call, cancel := context.WithTimeout(ctx, renewWithin)
+			err := l.renewLease(call, peer.Remote().Name, r)
+			cancel()
+			a := fencing.Answer{Renewed: err == nil}
+			if err != nil {
+				a.Reason = err.Error()
+				log.DebugContext(ctx, "a lease was not renewed", "peer", peer.Remote().Name, "err", err)
 			}
-		})
-	}
+			if wire.Write(peer, a) != nil {
+				return
+			}
+		}
+	})
 }

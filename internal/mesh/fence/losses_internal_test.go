@@ -1,4 +1,4 @@
-package daemon
+package fence
 
 import (
 	"context"
@@ -26,7 +26,7 @@ func TestWhoAsksForALeaseIsNotLost(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	l := losses{s}
+	l := Losses{s}
 	record := func(peer string) int64 {
 		t.Helper()
 		revision, err := l.RecordLoss(ctx, peer)

@@ -1,4 +1,4 @@
-package daemon
+package fence
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -17,55 +16,50 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/informers"
 
 	"skein.dev/skein/api/attachment"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/fencing"
 	"skein.dev/skein/api/fencing/rule"
-	"skein.dev/skein/api/member"
-	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/guard"
-	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/kubelet/spec"
-	"skein.dev/skein/link"
 )
 
-// podFencing has this machine's pods fenced that must not run twice: the guard's watchdog kills
+// Config says whose pods are fenced, and how.
+type Config struct {
+	// Kit is the kubelet's: its client may write the status of this node's pods.
+	Kit        component.Kit
+	LeaseTime  time.Duration // 0: no pod is fenced
+	StateDir   string        // of the guard
+	CgroupRoot string
+	// CountVoters returns how many peers vote in the store. It is nil on a machine that cannot know,
+	// which fences no pod.
+	CountVoters func() int
+	Log         *slog.Logger
+}
+
+// Pods has this machine's pods fenced that must not run twice: the guard's watchdog kills
 // them when no peer renews its lease. A pod is fenced before its status says so, and the status no
 // longer says so before the watchdog lets go of it: what a controller replaces, the watchdog kills.
-type podFencing struct {
-	node        string
-	leaseTime   time.Duration // 0: no pod is fenced
-	stateDir    string
-	cgroupRoot  string
-	countVoters func() int
-	kit         component.Kit
-	informers   informers.SharedInformerFactory
-	log         *slog.Logger
-	told        fencing.Uptime // the term of which it was told last that its pods were ended
+type Pods struct {
+	Config
+	told fencing.Uptime // the term of which it was told last that its pods were ended
 
 	mu sync.Mutex // guards the field below
 	// written has the term of the lease under which a pod's status was written last.
 	written map[types.UID]fencing.Uptime
 }
 
-// makePodFencing makes the watchdog's client; kit's may write the status of this node's pods.
-func (n *node) makePodFencing(kit component.Kit) *podFencing {
-	if n.countVoters != nil { // all that are read must be asked for before they start
-		n.informers.Core().V1().PersistentVolumeClaims().Informer()
-		n.informers.Core().V1().PersistentVolumes().Informer()
-		n.informers.Storage().V1().CSIDrivers().Informer()
+// NewPods returns the watchdog's client. It must be called before the kit's informers start.
+func NewPods(c Config) *Pods {
+	if c.CountVoters == nil {
+		c.LeaseTime = 0
+	} else {
+		c.Kit.Informers.Core().V1().PersistentVolumeClaims().Informer()
+		c.Kit.Informers.Core().V1().PersistentVolumes().Informer()
+		c.Kit.Informers.Storage().V1().CSIDrivers().Informer()
 	}
-	f := &podFencing{
-		node: string(n.record.Name), leaseTime: n.FencingTime, stateDir: n.StateDir, cgroupRoot: n.CgroupParent,
-		countVoters: n.countVoters, kit: kit, informers: n.informers,
-		log: n.log.With("component", "fencing"), written: map[types.UID]fencing.Uptime{},
-	}
-	if n.countVoters == nil || !n.hasWatchdog() {
-		f.leaseTime = 0 // nobody would end them
-	}
-	return f
+	return &Pods{Config: c, written: map[types.UID]fencing.Uptime{}}
 }
 
 // checkPodsEvery is how often the running pods are compared with the rule: voters come and go,
@@ -73,8 +67,8 @@ func (n *node) makePodFencing(kit component.Kit) *podFencing {
 const checkPodsEvery = 15 * time.Second
 
 // Run keeps running pods fenced as the rule wants it, until ctx ends.
-func (f *podFencing) Run(ctx context.Context) error {
-	if f.leaseTime == 0 {
+func (f *Pods) Run(ctx context.Context) error {
+	if f.LeaseTime == 0 {
 		<-ctx.Done()
 		return nil
 	}
@@ -86,30 +80,30 @@ func (f *podFencing) Run(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		if f.kit.ReplicaVerified == nil || f.kit.ReplicaVerified() {
+		if f.Kit.ReplicaVerified == nil || f.Kit.ReplicaVerified() {
 			f.tellEnded(ctx)
 		}
 		if err := f.checkPods(ctx); err != nil && ctx.Err() == nil {
-			f.log.DebugContext(ctx, "pods are not all fenced as they should be", "err", err)
+			f.Log.DebugContext(ctx, "pods are not all fenced as they should be", "err", err)
 		}
 	}
 }
 
 // tellEnded records an event about pods that the watchdog had to end.
-func (f *podFencing) tellEnded(ctx context.Context) {
-	r, err := guard.AskWatchdog(ctx, f.stateDir, guard.WatchdogRequest{})
+func (f *Pods) tellEnded(ctx context.Context) {
+	r, err := guard.AskWatchdog(ctx, f.StateDir, guard.WatchdogRequest{})
 	if err != nil || r.Ended == nil || r.Ended.Term == f.told {
 		return
 	}
 	f.told = r.Ended.Term
-	node := &corev1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: f.node, UID: types.UID(f.node)}
-	f.kit.Recorder.Eventf(node, nil, corev1.EventTypeWarning, "PodsEnded", "Fencing",
+	node := &corev1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: string(f.Kit.Peer), UID: types.UID(f.Kit.Peer)}
+	f.Kit.Recorder.Eventf(node, nil, corev1.EventTypeWarning, "PodsEnded", "Fencing",
 		"At %s this machine had no contact to the mesh for %v, and ended what must not run twice: %s",
-		r.Ended.At.Format(time.TimeOnly), f.leaseTime, strings.Join(r.Ended.Pods, ", "))
+		r.Ended.At.Format(time.TimeOnly), f.LeaseTime, strings.Join(r.Ended.Pods, ", "))
 }
 
-func (f *podFencing) checkPods(ctx context.Context) error {
-	all, err := component.ListPodsOnNode(f.informers.Core().V1().Pods().Informer(), f.node)
+func (f *Pods) checkPods(ctx context.Context) error {
+	all, err := component.ListPodsOnNode(f.Kit.Informers.Core().V1().Pods().Informer(), string(f.Kit.Peer))
 	if err != nil {
 		return err
 	}
@@ -131,7 +125,7 @@ func (f *podFencing) checkPods(ctx context.Context) error {
 			continue
 		}
 		if !asked { // there may be no fence: then it has no pods
-			report, err = guard.AskWatchdog(ctx, f.stateDir, guard.WatchdogRequest{})
+			report, err = guard.AskWatchdog(ctx, f.StateDir, guard.WatchdogRequest{})
 			if err != nil && !errors.Is(err, guard.ErrNotRunning) {
 				return err
 			}
@@ -145,7 +139,7 @@ func (f *podFencing) checkPods(ctx context.Context) error {
 }
 
 // forgetPods drops what is known of pods that are gone.
-func (f *podFencing) forgetPods(all []*corev1.Pod) {
+func (f *Pods) forgetPods(all []*corev1.Pod) {
 	live := map[types.UID]bool{}
 	for _, p := range all {
 		live[p.UID] = true
@@ -157,8 +151,8 @@ func (f *podFencing) forgetPods(all []*corev1.Pod) {
 
 // AllowStart returns when a container of the pod may start. It fails if no peer allows it
 // now, or if the pod was deleted.
-func (f *podFencing) AllowStart(ctx context.Context, pod *corev1.Pod) error {
-	if f.leaseTime == 0 {
+func (f *Pods) AllowStart(ctx context.Context, pod *corev1.Pod) error {
+	if f.LeaseTime == 0 {
 		return nil
 	}
 	fate, err := f.decideFate(pod)
@@ -168,9 +162,9 @@ func (f *podFencing) AllowStart(ctx context.Context, pod *corev1.Pod) error {
 	return f.setFate(ctx, pod, fate)
 }
 
-func (f *podFencing) decideFate(pod *corev1.Pod) (rule.Fate, error) {
-	facts := rule.Facts{Voters: f.countVoters(), Unattached: map[string]bool{}}
-	core := f.informers.Core().V1()
+func (f *Pods) decideFate(pod *corev1.Pod) (rule.Fate, error) {
+	facts := rule.Facts{Voters: f.CountVoters(), Unattached: map[string]bool{}}
+	core := f.Kit.Informers.Core().V1()
 	for _, name := range attachment.ClaimNames(pod) {
 		claim, err := core.PersistentVolumeClaims().Lister().PersistentVolumeClaims(pod.Namespace).Get(name)
 		if err != nil {
@@ -182,7 +176,7 @@ func (f *podFencing) decideFate(pod *corev1.Pod) (rule.Fate, error) {
 		}
 		facts.Volumes = append(facts.Volumes, v)
 		if csi := v.Spec.CSI; csi != nil { // a driver without an object attaches
-			d, err := f.informers.Storage().V1().CSIDrivers().Lister().Get(csi.Driver)
+			d, err := f.Kit.Informers.Storage().V1().CSIDrivers().Lister().Get(csi.Driver)
 			facts.Unattached[csi.Driver] = err == nil && d.Spec.AttachRequired != nil && !*d.Spec.AttachRequired
 		}
 	}
@@ -191,7 +185,7 @@ func (f *podFencing) decideFate(pod *corev1.Pod) (rule.Fate, error) {
 		return "", fmt.Errorf("list nodes: %w", err)
 	}
 	for _, n := range nodes {
-		if n.Name != f.node {
+		if n.Name != string(f.Kit.Peer) {
 			facts.Others = append(facts.Others, n)
 		}
 	}
@@ -199,7 +193,7 @@ func (f *podFencing) decideFate(pod *corev1.Pod) (rule.Fate, error) {
 }
 
 // setFate has the pod fenced or not, and its status say so.
-func (f *podFencing) setFate(ctx context.Context, pod *corev1.Pod, fate rule.Fate) error {
+func (f *Pods) setFate(ctx context.Context, pod *corev1.Pod, fate rule.Fate) error {
 	if fate == rule.Stop {
 		return f.armPod(ctx, pod)
 	}
@@ -211,7 +205,7 @@ func (f *podFencing) setFate(ctx context.Context, pod *corev1.Pod, fate rule.Fat
 			return err
 		}
 	}
-	_, err := guard.AskWatchdog(ctx, f.stateDir, guard.WatchdogRequest{UID: string(pod.UID)})
+	_, err := guard.AskWatchdog(ctx, f.StateDir, guard.WatchdogRequest{UID: string(pod.UID)})
 	if errors.Is(err, guard.ErrNotRunning) {
 		return nil
 	}
@@ -230,7 +224,7 @@ func hasFate(pod *corev1.Pod) bool {
 // armPod returns when the pod is fenced under a lease that began before its status was
 // written last. The write does two things: a pod that was replaced while this machine was
 // lost is not found; and a controller that is about to replace it finds it changed.
-func (f *podFencing) armPod(ctx context.Context, pod *corev1.Pod) error {
+func (f *Pods) armPod(ctx context.Context, pod *corev1.Pod) error {
 	for {
 		term, err := f.askForLease(ctx, pod)
 		if err != nil {
@@ -243,7 +237,7 @@ func (f *podFencing) armPod(ctx context.Context, pod *corev1.Pod) error {
 			return nil
 		}
 		if err := f.writeFate(ctx, pod, corev1.ConditionTrue, "EndsWhenLost", fmt.Sprintf(
-			"it ends within %v of its machine's last contact with the mesh, and runs elsewhere then (since %v of uptime)", f.leaseTime, time.Duration(term),
+			"it ends within %v of its machine's last contact with the mesh, and runs elsewhere then (since %v of uptime)", f.LeaseTime, time.Duration(term),
 		)); err != nil {
 			return err
 		}
@@ -254,13 +248,13 @@ func (f *podFencing) armPod(ctx context.Context, pod *corev1.Pod) error {
 }
 
 // askForLease has the watchdog take the pod in, and returns the term of its lease.
-func (f *podFencing) askForLease(ctx context.Context, pod *corev1.Pod) (fencing.Uptime, error) {
+func (f *Pods) askForLease(ctx context.Context, pod *corev1.Pod) (fencing.Uptime, error) {
 	wish := guard.WatchdogRequest{UID: string(pod.UID), Allow: &guard.FencedPod{
-		Name: pod.Namespace + "/" + pod.Name, Cgroup: spec.CgroupParent(f.cgroupRoot, pod),
+		Name: pod.Namespace + "/" + pod.Name, Cgroup: spec.CgroupParent(f.CgroupRoot, pod),
 	}}
-	r, err := guard.AskWatchdog(ctx, f.stateDir, wish)
+	r, err := guard.AskWatchdog(ctx, f.StateDir, wish)
 	for end := time.Now().Add(2 * time.Second); errors.Is(err, guard.ErrNotRunning) && time.Now().Before(end); {
-		if _, err := guard.Ask(ctx, f.stateDir, guard.StartWatchdog); err != nil {
+		if _, err := guard.Ask(ctx, f.StateDir, guard.StartWatchdog); err != nil {
 			return 0, err
 		}
 		select {
@@ -268,7 +262,7 @@ func (f *podFencing) askForLease(ctx context.Context, pod *corev1.Pod) (fencing.
 			return 0, ctx.Err()
 		case <-time.After(20 * time.Millisecond):
 		}
-		r, err = guard.AskWatchdog(ctx, f.stateDir, wish)
+		r, err = guard.AskWatchdog(ctx, f.StateDir, wish)
 	}
 	if err == nil && r.Term == 0 {
 		err = guard.ErrNoLease // it ran out just now
@@ -276,7 +270,7 @@ func (f *podFencing) askForLease(ctx context.Context, pod *corev1.Pod) (fencing.
 	return r.Term, err
 }
 
-func (f *podFencing) writeFate(ctx context.Context, pod *corev1.Pod, status corev1.ConditionStatus, reason, message string) error {
+func (f *Pods) writeFate(ctx context.Context, pod *corev1.Pod, status corev1.ConditionStatus, reason, message string) error {
 	c := corev1.PodCondition{Type: rule.Condition, Status: status, Reason: reason, Message: message, LastTransitionTime: metav1.Now(), ObservedGeneration: pod.Generation}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": pod.UID}, "status": map[string]any{"conditions": []corev1.PodCondition{c}}})
 	if err != nil {
@@ -284,7 +278,7 @@ func (f *podFencing) writeFate(ctx context.Context, pod *corev1.Pod, status core
 	}
 	ctx, cancel := context.WithTimeout(ctx, renewWithin)
 	defer cancel()
-	_, err = f.kit.Client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
+	_, err = f.Kit.Client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return fmt.Errorf("pod %s/%s was deleted, or replaced: %w", pod.Namespace, pod.Name, err)
 	}
@@ -292,36 +286,4 @@ func (f *podFencing) writeFate(ctx context.Context, pod *corev1.Pod, status core
 		return fmt.Errorf("write what becomes of pod %s/%s when its machine is lost: %w", pod.Namespace, pod.Name, err)
 	}
 	return nil
-}
-
-// saveLeasePeers tells the watchdog which peers can renew its lease.
-func (p *peer) saveLeasePeers(all []*v1alpha1.Peer) error {
-	if p.fencing == nil {
-		return nil
-	}
-	out := guard.LeasePeers{
-		LeaseTime: p.fencing.leaseTime, Self: p.record.ServerID,
-		Mesh: link.Mesh{Cluster: p.keyring.Load().Cluster.ID, Incarnation: p.keyring.Load().Cluster.Incarnation},
-	}
-	for _, one := range all {
-		if one.Spec.Class == v1alpha1.Worker {
-			continue
-		}
-		to := guard.LeasePeer{ServerID: member.ServerID(one.Spec.ServerID), Address: hostPort(*one), Fingerprint: one.Spec.Fingerprint}
-		if one.Name == string(p.record.Name) {
-			out.Peers = append([]guard.LeasePeer{to}, out.Peers...)
-		} else {
-			out.Peers = append(out.Peers, to)
-		}
-	}
-	if err := out.Save(p.StateDir); err != nil {
-		return fmt.Errorf("write the watchdog's peers: %w", err)
-	}
-	return nil
-}
-
-// hasWatchdog reports whether a guard started this daemon that has a watchdog: older ones do not.
-func (c Config) hasWatchdog() bool {
-	g, err := guard.Load(filepath.Join(c.StateDir, datadir.GuardFile))
-	return err == nil && g.Watchdog != nil
 }

@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"encoding/json"

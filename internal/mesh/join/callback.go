@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"bytes"
@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/preflight"
+	"skein.dev/skein/internal/mesh/wire"
 	"skein.dev/skein/network"
 )
 
@@ -32,7 +34,7 @@ const (
 
 // answerCalls has the peer that is asked to admit this machine find it at the
 // ports in h, until they are closed.
-func answerCalls(h *preflight.HeldPorts) identity.Callback {
+func answerCalls(ctx context.Context, h *preflight.HeldPorts) identity.Callback {
 	c := identity.Callback{Secret: make([]byte, identity.ChallengeSize)}
 	_, _ = rand.Read(c.Secret) // cannot fail
 	for _, l := range h.Streams {
@@ -42,7 +44,9 @@ func answerCalls(h *preflight.HeldPorts) identity.Callback {
 		c.UDP = append(c.UDP, portOf(p.LocalAddr()))
 	}
 	for _, l := range h.Streams {
-		go answerStreams(l, c)
+		go func() {
+			_ = wire.Serve(ctx, l, slog.New(slog.DiscardHandler), func(conn net.Conn) { answerStream(conn, c) }) // until h is closed
+		}()
 	}
 	for _, p := range h.Packets {
 		go answerPackets(p, c)
@@ -58,22 +62,14 @@ func portOf(a net.Addr) int32 {
 	return int32(at.Port())
 }
 
-func answerStreams(l net.Listener, c identity.Callback) {
-	for {
-		conn, err := l.Accept()
-		if err != nil {
-			return // closed
-		}
-		go func() {
-			defer func() { _ = conn.Close() }()
-			challenge := make([]byte, identity.ChallengeSize)
-			if conn.SetDeadline(time.Now().Add(callWithin)) != nil {
-				return
-			}
-			if _, err := io.ReadFull(conn, challenge); err == nil {
-				_, _ = conn.Write(c.Respond(challenge)) // the caller may have hung up
-			}
-		}()
+func answerStream(conn net.Conn, c identity.Callback) {
+	defer func() { _ = conn.Close() }()
+	challenge := make([]byte, identity.ChallengeSize)
+	if conn.SetDeadline(time.Now().Add(callWithin)) != nil {
+		return
+	}
+	if _, err := io.ReadFull(conn, challenge); err == nil {
+		_, _ = conn.Write(c.Respond(challenge)) // the caller may have hung up
 	}
 }
 

@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"context"
@@ -22,6 +22,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/preflight"
+	"skein.dev/skein/network"
 	"skein.dev/skein/network/nstest"
 )
 
@@ -108,19 +109,19 @@ func dropInput(t *testing.T, at *nstest.NS, proto byte, port uint16) {
 func TestAPeerCallsTheJoinerBackThroughItsFirewall(t *testing.T) {
 	peer, joiner := nstest.New(t), nstest.New(t)
 	peer.Join(t, "e0", "198.18.0.1/24", joiner, "e0", "198.18.0.2/24")
-	c := DefaultConfig()
+	c := newApplicant()
 	var callback identity.Callback
 	joiner.Do(t, func() error {
-		held, taken := preflight.HoldPorts(t.Context(), c.forPreflight())
+		held, taken := preflight.HoldPorts(t.Context(), c.Config)
 		t.Cleanup(held.Close)
 		if len(taken) > 0 {
 			t.Errorf("taken in an empty namespace: %v", taken)
 		}
-		_, again := preflight.HoldPorts(t.Context(), c.forPreflight())
+		_, again := preflight.HoldPorts(t.Context(), c.Config)
 		if len(again) != 5 {
 			t.Errorf("a second peer there finds %v, want all five ports taken by this process", again)
 		}
-		callback = answerCalls(held)
+		callback = answerCalls(t.Context(), held)
 		return nil
 	})
 	req := identity.JoinRequest{Name: "node4", Port: 6443, Addresses: []netip.Addr{netip.MustParseAddr("198.18.0.2")}, Callback: &callback}
@@ -189,7 +190,7 @@ func TestNobodyIsCalledForAStranger(t *testing.T) {
 			_ = conn.Close()
 		}
 	}()
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
+	token, err := s.Tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,7 +238,7 @@ func TestNobodyIsCalledForAStranger(t *testing.T) {
 	if known := s.joined(t); len(known) > 0 {
 		t.Errorf("on record: %v", known)
 	}
-	if r, _, err := s.tokens.findRecord(t.Context(), token); err != nil || len(r.Joined) > 0 {
+	if r, _, err := s.Tokens.findRecord(t.Context(), token); err != nil || len(r.Joined) > 0 {
 		t.Errorf("the token is spent: %+v, %v", r, err)
 	}
 }
@@ -245,11 +246,11 @@ func TestNobodyIsCalledForAStranger(t *testing.T) {
 // TestAJoinThatCannotWorkStoresNothing has each side refuse.
 func TestAJoinThatCannotWorkStoresNothing(t *testing.T) {
 	dir := t.TempDir()
-	c := DefaultConfig()
-	c.Name, c.DataDir, c.Kubeconfig, c.Engine = "late", filepath.Join(dir, "data"), filepath.Join(dir, "kubeconfig.yaml"), NoEngine
+	c := newApplicant()
+	c.Name, c.DataDir, c.Kubeconfig, c.APIOnly = "late", filepath.Join(dir, "data"), filepath.Join(dir, "kubeconfig.yaml"), true
 	c.Addresses, c.Port, c.GuardPort = []netip.Addr{netip.MustParseAddr("127.0.0.5")}, findFreePort(t), findFreePort(t)
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
+	token, err := s.Tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -265,22 +266,35 @@ func TestAJoinThatCannotWorkStoresNothing(t *testing.T) {
 		t.Errorf("with a port that is taken: %v", err)
 	}
 	_ = l.Close()
-	c.given, c.ClusterDomain = []string{"cluster-domain"}, "other.local"
+	c.Given, c.Wanted.ClusterDomain = []string{"cluster-domain"}, "other.local"
 	if err := join(t.Context()); err == nil || !strings.Contains(err.Error(), "cluster-domain other.local: the mesh has cluster.local") {
 		t.Errorf("with another domain than the mesh: %v", err)
 	}
 	if _, err := os.Stat(c.DataDir); !os.IsNotExist(err) {
 		t.Errorf("the joiner has stored something: %v", err)
 	}
-	if r, _, err := s.tokens.findRecord(t.Context(), token); err != nil || len(r.Joined) > 0 || len(s.joined(t)) > 0 {
+	if r, _, err := s.Tokens.findRecord(t.Context(), token); err != nil || len(r.Joined) > 0 || len(s.joined(t)) > 0 {
 		t.Errorf("the mesh has stored something: %+v, %v", r, err)
 	}
-	c.given, c.VIP = []string{"vip"}, "192.0.2.9"
+	c.Given, c.VIP = []string{"vip"}, "192.0.2.9"
 	var said strings.Builder
 	if err := Join(t.Context(), c, Invitation{Address: at, Token: token.String(), Say: func(line string) { said.WriteString(line) }}, time.Now()); err != nil {
 		t.Errorf("once all is right: %v", err)
 	}
 	if !strings.Contains(said.String(), "vip 192.0.2.9 of the configuration file counts only when a mesh is made: this one has none") {
 		t.Errorf("with another virtual address than the mesh it says %q", said.String())
+	}
+}
+
+func TestAJoinerWithoutWireGuardIsToldBeforeItIsAdmitted(t *testing.T) {
+	if _, lacks := errors.AsType[*network.ErrKernel](network.CheckWireGuard()); !lacks {
+		t.Skip("it needs root, and a kernel without WireGuard; `make test-vm` has one")
+	}
+	mesh := newApplicant()
+	mesh.Wanted.Overlay = string(network.OverlayWireGuard)
+	j := &joiner{Applicant: newApplicant()}
+	err := j.judgeSettings(mesh.Wanted.Encode())
+	if err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(strings.Join(hint.Of(err), ""), "modprobe wireguard") {
+		t.Errorf("got %v with the hints %q", err, hint.Of(err))
 	}
 }

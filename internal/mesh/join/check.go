@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"context"
@@ -13,13 +13,15 @@ import (
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/roster"
+	"skein.dev/skein/internal/mesh/wire"
 	"skein.dev/skein/network"
 )
 
 // checkJoiner tells a joiner whether it would be admitted and can be reached, and which peers
 // it must reach. It stores nothing, and connects to the joiner only after everything
 // else was valid.
-func (s *joinServer) checkJoiner(ctx context.Context, req identity.JoinRequest, token identity.Token, from string) (*identity.JoinCheck, error) {
+func (s *Server) checkJoiner(ctx context.Context, req identity.JoinRequest, token identity.Token, from string) (*identity.JoinCheck, error) {
 	known, err := s.listPeers(ctx)
 	if err != nil {
 		return nil, err
@@ -37,49 +39,49 @@ func (s *joinServer) checkJoiner(ctx context.Context, req identity.JoinRequest, 
 	if err != nil {
 		return nil, err
 	}
-	reply := &identity.JoinCheck{Time: time.Now(), Peers: s.listLiving(known.Items), Settings: s.settings.Encode(), Advice: advice}
-	reply.Settings[setting.VIP] = setting.Find(s.store.Local(), setting.VIP)
+	reply := &identity.JoinCheck{Time: time.Now(), Peers: s.listLiving(known.Items), Settings: s.Settings.Encode(), Advice: advice}
+	reply.Settings[setting.VIP] = setting.Find(s.Store.Local(), setting.VIP)
 	return reply, nil
 }
 
 // checkWayBack refuses a joiner that this peer does not reach where it must, and returns advice on the rest.
-func (s *joinServer) checkWayBack(ctx context.Context, req identity.JoinRequest, by identity.Joiner) (advice []string, _ error) {
+func (s *Server) checkWayBack(ctx context.Context, req identity.JoinRequest, by identity.Joiner) (advice []string, _ error) {
 	if n := len(req.Callback.TCP) + len(req.Callback.UDP); n > maxCalls {
-		return nil, &refusal{code: http.StatusBadRequest, message: fmt.Sprintf("join request names %d ports, more than a peer has", n)}
+		return nil, &wire.Refusal{Code: http.StatusBadRequest, Message: fmt.Sprintf("join request names %d ports, more than a peer has", n)}
 	}
 	if by.Worker && isTranslated(req, by.From) {
 		return []string{fmt.Sprintf("%s is at %s and comes from %s: it is behind NAT, and the others reach it through WireGuard alone", req.Name, req.Addresses[0], by.From)}, nil
 	}
 	closed, stranger := callJoiner(ctx, req)
-	needed, missed := splitClosed(req, closed, !req.APIOnly && needsTunnel(s.settings.Overlay, req.Addresses[0]))
+	needed, missed := splitClosed(req, closed, !req.APIOnly && needsTunnel(s.Settings.Overlay, req.Addresses[0]))
 	if err := judgeCallback(req, needed, stranger); err != nil {
 		if !stranger && isTranslated(req, by.From) && len(closed) == len(req.Callback.TCP)+len(req.Callback.UDP) {
 			return nil, refuseFullBehindNAT(req, by.From)
 		}
-		return nil, &refusal{code: http.StatusPreconditionFailed, message: fmt.Sprintf("%s says: %v", s.self, err)}
+		return nil, &wire.Refusal{Code: http.StatusPreconditionFailed, Message: fmt.Sprintf("%s says: %v", s.Self, err)}
 	}
 	if len(missed) > 0 {
 		advice = append(advice, fmt.Sprintf("%s does not reach %s at %s; open it in its firewall: until then the mesh sees a failure later",
-			s.self, req.Name, strings.Join(missed, ", ")))
+			s.Self, req.Name, strings.Join(missed, ", ")))
 	}
-	if port := strconv.Itoa(network.VXLANPort) + "/udp"; slices.Contains(closed, port) && s.settings.Overlay != string(network.OverlayNever) {
+	if port := strconv.Itoa(network.VXLANPort) + "/udp"; slices.Contains(closed, port) && s.Settings.Overlay != string(network.OverlayNever) {
 		advice = append(advice, fmt.Sprintf("%s does not reach %s at %s; open it in its firewall: pods may need the tunnel there",
-			s.self, req.Name, port))
+			s.Self, req.Name, port))
 	}
 	return advice, nil
 }
 
 // listLiving returns the peers that answer and that a joiner can call, with their current addresses.
-func (s *joinServer) listLiving(known []v1alpha1.Peer) []identity.PeerAddress {
+func (s *Server) listLiving(known []v1alpha1.Peer) []identity.PeerAddress {
 	seen := map[string]member.Peer{}
-	for _, m := range s.members.Peers() {
+	for _, m := range s.View.Peers() {
 		seen[string(m.Name)] = m
 	}
 	var out []identity.PeerAddress
 	for _, p := range known {
-		if m, ok := seen[p.Name]; ok && m.State == member.Alive && len(p.Spec.Addresses) > 0 && !isBehindNAT(&p) {
-			at := addressOf(p)
-			at.Address = dialAddress(&p, m)
+		if m, ok := seen[p.Name]; ok && m.State == member.Alive && len(p.Spec.Addresses) > 0 && !roster.IsBehindNAT(&p) {
+			at := roster.AddressOf(p)
+			at.Address = roster.DialAddress(&p, m)
 			out = append(out, at)
 		}
 	}

@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"context"
@@ -15,13 +15,12 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"skein.dev/skein/api/atomicfile"
-	"skein.dev/skein/api/component"
-	"skein.dev/skein/api/fencing/rule"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/sleep"
-	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/fence"
+	"skein.dev/skein/internal/mesh/leave"
 	"skein.dev/skein/link"
 	"skein.dev/skein/localdisk"
 )
@@ -34,23 +33,33 @@ import (
 // mesh replies is made ready beside the present peer and then put in its place. Until then the
 // machine is what it was, whatever fails.
 type ClassChange struct {
-	config  Config // as the peer is now
+	config  Applicant // as the peer is now
 	record  *datadir.Record
 	token   identity.Token
 	key     []byte // of its present certificate
 	say     func(string)
-	helpers *leaving // of a full peer: the others, which have its pods on record
+	helpers *leave.Helpers // of a full peer: the others, which have its pods on record
 	release func()
 }
 
-// BeginClassChange finds out whether the peer that c describes can become a worker, or a full
-// peer, with this token. Nothing has been changed when it fails.
-func BeginClassChange(ctx context.Context, c Config, token string, worker bool, say func(string)) (_ *ClassChange, err error) {
-	t, err := identity.ParseToken(token)
+// ClassRequest asks for a [ClassChange].
+type ClassRequest struct {
+	Machine datadir.Machine // only its directories count
+	// Load reads the peer's configuration. It is called once an earlier change has been finished.
+	Load   func() (Applicant, error)
+	Token  string
+	Worker bool // it is to be a worker; else a full peer
+	Say    func(string)
+}
+
+// BeginClassChange finds out whether the peer can become what req says. Nothing has been changed when it fails.
+func BeginClassChange(ctx context.Context, req ClassRequest) (_ *ClassChange, err error) {
+	c, worker := req.Machine, req.Worker
+	t, err := identity.ParseToken(req.Token)
 	if err != nil {
 		return nil, err
 	}
-	if err := finishClassChange(c); err != nil {
+	if err := FinishClassChange(c); err != nil {
 		return nil, err
 	}
 	r, err := datadir.LoadRecord(c.DataDir)
@@ -60,11 +69,11 @@ func BeginClassChange(ctx context.Context, c Config, token string, worker bool, 
 	if err := errors.Join(datadir.CheckMember(c.DataDir, r.Name), judgeClass(r, t, worker)); err != nil {
 		return nil, err
 	}
-	x := &ClassChange{record: r, token: t, say: say}
-	if x.config, err = LoadConfig(c.DataDir); err != nil {
+	x := &ClassChange{record: r, token: t, say: req.Say}
+	if x.config, err = req.Load(); err != nil {
 		return nil, err
 	}
-	if x.config.foundAddresses && len(r.Addresses) > 0 {
+	if x.config.FoundAddresses && len(r.Addresses) > 0 {
 		x.config.Addresses = r.Addresses
 	}
 	if x.release, err = datadir.Lock(c.StateDir); err != nil {
@@ -76,11 +85,11 @@ func BeginClassChange(ctx context.Context, c Config, token string, worker bool, 
 		}
 	}()
 	if worker {
-		if x.helpers, err = checkDemotion(ctx, x.config); err != nil {
+		if x.helpers, err = leave.CheckDemotion(ctx, x.config.Machine, x.config.Volumes()); err != nil {
 			return nil, err
 		}
 	}
-	own, err := x.config.keyringDir().Pair(ownUse(r.Worker))
+	own, err := x.config.Keys().Pair(ownUse(r.Worker))
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +97,7 @@ func BeginClassChange(ctx context.Context, c Config, token string, worker bool, 
 	if err := x.tryFullPeers(func(j *joiner) error { return j.askAdmission(ctx) }); err != nil {
 		return nil, err
 	}
-	return x, datadir.MakePrivate(x.config.unfinishedPath())
+	return x, datadir.MakePrivate(unfinishedPath(x.config.Machine))
 }
 
 // judgeClass returns why the peer cannot become a worker, or a full peer, with the token.
@@ -117,9 +126,8 @@ func ownUse(worker bool) identity.Use {
 // peer. The daemon must have stopped. If Run fails the peer can be started as what it was.
 func (x *ClassChange) Run(ctx context.Context, now time.Time) error {
 	if x.helpers != nil { // what follows is done again if it starts as a full peer
-		if err := x.helpers.tryHelpers(ctx, func(ctx context.Context) error {
-			client := x.helpers.client
-			return errors.Join(releaseFencedPods(ctx, x.config, client), localdisk.Withdraw(ctx, client, x.config.Name))
+		if err := x.helpers.Ask(ctx, func(ctx context.Context, client kubernetes.Interface) error {
+			return errors.Join(fence.Release(ctx, x.config.Machine, client), localdisk.Withdraw(ctx, client, x.config.Name))
 		}); err != nil {
 			return err
 		}
@@ -136,17 +144,17 @@ func (x *ClassChange) Run(ctx context.Context, now time.Time) error {
 			return hint.Add(err, "say it again with the same token")
 		}
 	}
-	next := x.config.nextPath()
-	if err := atomicfile.Rename(x.config.unfinishedPath(), next); err != nil {
+	next := nextPath(x.config.Machine)
+	if err := atomicfile.Rename(unfinishedPath(x.config.Machine), next); err != nil {
 		return fmt.Errorf("make the new peer ready: %w", err)
 	}
-	return placeNextPeer(x.config)
+	return placeNextPeer(x.config.Machine)
 }
 
 // Close lets others start the peer. It removes what is left of a change that has failed.
 func (x *ClassChange) Close() error {
 	defer x.release()
-	if err := os.RemoveAll(x.config.unfinishedPath()); err != nil {
+	if err := os.RemoveAll(unfinishedPath(x.config.Machine)); err != nil {
 		return fmt.Errorf("remove what the peer did not become: %w", err)
 	}
 	return nil
@@ -155,13 +163,13 @@ func (x *ClassChange) Close() error {
 // tryFullPeers asks one full peer after the other, until one has decided.
 func (x *ClassChange) tryFullPeers(ask func(*joiner) error) error {
 	next := x.config
-	next.DataDir = x.config.unfinishedPath()
+	next.DataDir = unfinishedPath(x.config.Machine)
 	next.Kubeconfig = filepath.Join(next.DataDir, nextKubeconfig)
 	var errs []error
 	for _, p := range x.record.Seeds {
 		at, err := netip.ParseAddrPort(p.Address)
 		if err == nil {
-			err = ask(&joiner{Config: next, token: x.token, at: at, say: x.say, key: x.key})
+			err = ask(&joiner{Applicant: next, token: x.token, at: at, say: x.say, key: x.key})
 		}
 		if err == nil || !isOnePeersFault(err) {
 			return err
@@ -191,7 +199,7 @@ const (
 // majority may need its data.
 func (x *ClassChange) waitVoteless(ctx context.Context) error {
 	for end := time.Now().Add(votelessWithin); ; {
-		around, err := LookAround(ctx, x.config)
+		around, err := leave.LookAround(ctx, x.config.Machine)
 		if err != nil {
 			return err
 		}
@@ -205,29 +213,4 @@ func (x *ClassChange) waitVoteless(ctx context.Context) error {
 			return err
 		}
 	}
-}
-
-// releaseFencedPods has the watchdog let go of this machine's pods: nobody renews the lease of a
-// worker's. Their status says before that nothing replaces them.
-func releaseFencedPods(ctx context.Context, c Config, client kubernetes.Interface) error {
-	fenced, err := guard.AskWatchdog(ctx, c.StateDir, guard.WatchdogRequest{})
-	if errors.Is(err, guard.ErrNotRunning) || err == nil && len(fenced.Pods) == 0 {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	pods, err := listPods(ctx, client, c.Name)
-	if err != nil {
-		return err
-	}
-	f := &podFencing{stateDir: c.StateDir, kit: component.Kit{Client: client}}
-	for i := range pods {
-		if _, is := fenced.Pods[string(pods[i].UID)]; is {
-			if err := f.setFate(ctx, &pods[i], rule.Run); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }

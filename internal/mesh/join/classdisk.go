@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"errors"
@@ -17,16 +17,16 @@ const nextKubeconfig = "kubeconfig.yaml"
 
 // nextPath returns the directory of the peer that takes the place of the one in the data
 // directory: the next start does what is left of that.
-func (c Config) nextPath() string { return filepath.Join(c.DataDir, "next") }
+func nextPath(c datadir.Machine) string { return filepath.Join(c.DataDir, "next") }
 
 // unfinishedPath returns where the next peer is until it is complete. Nothing counts there.
-func (c Config) unfinishedPath() string { return c.nextPath() + ".new" }
+func unfinishedPath(c datadir.Machine) string { return nextPath(c) + ".new" }
 
-// finishClassChange puts the next peer in place if a promotion or demotion was cut off over that,
+// FinishClassChange puts the next peer in place if a promotion or demotion was cut off over that,
 // and removes one that was never complete.
-func finishClassChange(c Config) error {
-	_, ready := os.Lstat(c.nextPath())
-	_, begun := os.Lstat(c.unfinishedPath())
+func FinishClassChange(c datadir.Machine) error {
+	_, ready := os.Lstat(nextPath(c))
+	_, begun := os.Lstat(unfinishedPath(c))
 	if errors.Is(ready, fs.ErrNotExist) && errors.Is(begun, fs.ErrNotExist) {
 		return nil
 	}
@@ -35,22 +35,22 @@ func finishClassChange(c Config) error {
 		return err
 	}
 	defer release()
-	if err := os.RemoveAll(c.unfinishedPath()); err != nil {
+	if err := os.RemoveAll(unfinishedPath(c)); err != nil {
 		return fmt.Errorf("remove what the peer did not become: %w", err)
 	}
 	return placeNextPeer(c)
 }
 
 // placeNextPeer puts the next peer, if there is one, in the place of the present one.
-func placeNextPeer(c Config) error {
-	next, err := datadir.LoadRecord(c.nextPath())
+func placeNextPeer(c datadir.Machine) error {
+	next, err := datadir.LoadRecord(nextPath(c))
 	if errors.Is(err, fs.ErrNotExist) { // its record went last: only remains are there
-		next, err = nil, os.RemoveAll(c.nextPath())
+		next, err = nil, os.RemoveAll(nextPath(c))
 	}
 	if err != nil || next == nil {
 		return err
 	}
-	for _, step := range c.placeSteps(next) {
+	for _, step := range placeSteps(c, next) {
 		if err := step(); err != nil {
 			return fmt.Errorf("put the new peer in place: %w", err)
 		}
@@ -60,11 +60,11 @@ func placeNextPeer(c Config) error {
 
 // placeSteps returns the steps by which the next peer takes the place of the present one. After a
 // cut all are done again, from the first.
-func (c Config) placeSteps(next *datadir.Record) []func() error {
-	from := c.nextPath()
+func placeSteps(c datadir.Machine, next *datadir.Record) []func() error {
+	from := nextPath(c)
 	return []func() error{
-		func() error { return c.placeStore(next) },
-		func() error { return placeDir(filepath.Join(from, datadir.KeysDir), string(c.keyringDir())) },
+		func() error { return placeStore(c, next) },
+		func() error { return placeDir(filepath.Join(from, datadir.KeysDir), string(c.Keys())) },
 		func() error { // that of a full peer is an administrator's
 			raw, err := os.ReadFile(filepath.Join(from, nextKubeconfig))
 			if err != nil {
@@ -81,7 +81,7 @@ func (c Config) placeSteps(next *datadir.Record) []func() error {
 
 // placeStore makes the data of the next peer's server, or deletes those of a full peer that is to
 // be a worker. Their directory may be a mount, so it is not replaced itself.
-func (c Config) placeStore(next *datadir.Record) error {
+func placeStore(c datadir.Machine, next *datadir.Record) error {
 	dir := filepath.Join(c.DataDir, datadir.RaftDir)
 	if !next.Worker {
 		return raftstore.Create(dir, next.ServerID)

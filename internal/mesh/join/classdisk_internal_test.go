@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"fmt"
@@ -12,16 +12,17 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/raftstore"
 )
 
 // storeReply makes the data directory of c that of a worker, or of a full peer, as the mesh's
 // reply to its request to join does.
-func storeReply(t *testing.T, c Config, k *identity.Keyring, id member.ServerID, worker bool) {
+func storeReply(t *testing.T, c Applicant, k *identity.Keyring, id member.ServerID, worker bool) {
 	t.Helper()
 	r := &datadir.Record{Name: "m1", ServerID: id}
-	own := c.sharedSettings().Encode()
-	own[podCIDRSetting] = "10.244.7.0/24"
+	own := c.Wanted.Encode()
+	own[roster.PodCIDRSetting] = "10.244.7.0/24"
 	keys, err := identity.JoinKeys()
 	if worker {
 		keys, err = identity.NewWorkerKey()
@@ -59,7 +60,7 @@ func storeReply(t *testing.T, c Config, k *identity.Keyring, id member.ServerID,
 }
 
 // checkWhole fails unless the data directory is that of the server id, with nothing of another.
-func checkWhole(t *testing.T, c Config, id member.ServerID, worker bool) {
+func checkWhole(t *testing.T, c Applicant, id member.ServerID, worker bool) {
 	t.Helper()
 	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
@@ -73,9 +74,9 @@ func checkWhole(t *testing.T, c Config, id member.ServerID, worker bool) {
 		t.Fatal(err)
 	}
 	if worker {
-		_, err = c.keyringDir().LoadWorker()
+		_, err = c.Keys().LoadWorker()
 	} else {
-		_, err = c.keyringDir().Load()
+		_, err = c.Keys().Load()
 	}
 	if user := map[bool]string{true: "name: node", false: "name: admin"}[worker]; err != nil || !strings.Contains(string(kubeconfig), user) {
 		t.Errorf("keys: %v; kubeconfig, which should have %q:\n%s", err, user, kubeconfig)
@@ -90,7 +91,7 @@ func checkWhole(t *testing.T, c Config, id member.ServerID, worker bool) {
 			t.Errorf("the store is that of %s, %v", have, err)
 		}
 	}
-	if left, _ := filepath.Glob(c.nextPath() + "*"); len(left) > 0 {
+	if left, _ := filepath.Glob(nextPath(c.Machine) + "*"); len(left) > 0 {
 		t.Errorf("left over: %v", left)
 	}
 }
@@ -101,21 +102,21 @@ func TestAClassChangeThatIsCutOffAnywhereLeavesOnePeerOrTheOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, worker := range []bool{true, false} {
-		begin := func(t *testing.T) (c, next Config) {
+		begin := func(t *testing.T) (c, next Applicant) {
 			t.Helper()
 			dir := t.TempDir()
-			c = DefaultConfig()
+			c = newApplicant()
 			c.Name, c.DataDir, c.StateDir, c.Kubeconfig = "m1", filepath.Join(dir, "data"), filepath.Join(dir, "run"), filepath.Join(dir, "kubeconfig.yaml")
 			c.Addresses = []netip.Addr{netip.MustParseAddr("192.0.2.7")}
 			storeReply(t, c, k, "old", !worker)
 			next = c
-			next.DataDir, next.Kubeconfig = c.unfinishedPath(), filepath.Join(c.unfinishedPath(), nextKubeconfig)
+			next.DataDir, next.Kubeconfig = unfinishedPath(c.Machine), filepath.Join(unfinishedPath(c.Machine), nextKubeconfig)
 			storeReply(t, next, k, "new", worker)
 			return c, next
 		}
 		t.Run(fmt.Sprintf("worker %t, before it is complete", worker), func(t *testing.T) {
 			c, _ := begin(t)
-			if err := finishClassChange(c); err != nil {
+			if err := FinishClassChange(c.Machine); err != nil {
 				t.Fatal(err)
 			}
 			checkWhole(t, c, "old", !worker)
@@ -123,24 +124,24 @@ func TestAClassChangeThatIsCutOffAnywhereLeavesOnePeerOrTheOther(t *testing.T) {
 		for done := range 6 {
 			t.Run(fmt.Sprintf("worker %t, after %d steps", worker, done), func(t *testing.T) {
 				c, next := begin(t)
-				if err := os.Rename(next.DataDir, c.nextPath()); err != nil {
+				if err := os.Rename(next.DataDir, nextPath(c.Machine)); err != nil {
 					t.Fatal(err)
 				}
-				r, err := datadir.LoadRecord(c.nextPath())
+				r, err := datadir.LoadRecord(nextPath(c.Machine))
 				if err != nil {
 					t.Fatal(err)
 				}
-				for _, step := range c.placeSteps(r)[:done] {
+				for _, step := range placeSteps(c.Machine, r)[:done] {
 					if err := step(); err != nil {
 						t.Fatal(err)
 					}
 				}
 				if done == 1 { // and in the middle of the next
-					if err := os.RemoveAll(string(c.keyringDir())); err != nil {
+					if err := os.RemoveAll(string(c.Keys())); err != nil {
 						t.Fatal(err)
 					}
 				}
-				if err := finishClassChange(c); err != nil {
+				if err := FinishClassChange(c.Machine); err != nil {
 					t.Fatal(err)
 				}
 				checkWhole(t, c, "new", worker)

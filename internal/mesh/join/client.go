@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"cmp"
@@ -23,10 +23,24 @@ import (
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/internal/host/preflight"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/link"
 	"skein.dev/skein/network"
 	"skein.dev/skein/raftstore/fsm"
 )
+
+// Applicant is a machine that asks to be admitted.
+type Applicant struct {
+	preflight.Config
+	// Wanted are the cluster-wide settings as its own configuration has them. Those that Given names must be the mesh's.
+	Wanted datadir.Settings
+	Given  []string
+	VIP    string // likewise, but a difference is only reported
+	// Volumes describes the volumes on its disk, "" if it has none.
+	Volumes func() string
+	// SaveConfig writes its configuration as that of m, with the mesh's settings.
+	SaveConfig func(m datadir.Machine, s datadir.Settings) error
+}
 
 // Invitation names a peer of the mesh to join, and the join token.
 type Invitation struct {
@@ -35,13 +49,13 @@ type Invitation struct {
 	Say     func(string) // told what the new peer will miss; may be nil
 }
 
-// Join makes the data directory of a peer that joins a mesh. c must be complete;
-// its cluster-wide settings are replaced by the mesh's. It starts nothing. First
+// Join makes the data directory of a peer that joins a mesh. Its
+// cluster-wide settings are replaced by the mesh's. It starts nothing. First
 // it finds out whether the machine can be a peer and each side reaches the other:
 // if not, nothing is stored here nor there. When it fails later it leaves nothing
 // behind, unless the mesh may have admitted the machine: then the same call, with
 // the same token, can be repeated.
-func Join(ctx context.Context, c Config, in Invitation, now time.Time) error {
+func Join(ctx context.Context, c Applicant, in Invitation, now time.Time) error {
 	if err := datadir.CheckUnused(c.DataDir); err != nil {
 		return err
 	}
@@ -52,20 +66,20 @@ func Join(ctx context.Context, c Config, in Invitation, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	address, err := parseJoinAddress(in.Address)
+	address, err := ParseAddress(in.Address)
 	if err != nil {
 		return err
 	}
-	at, err := reachPeer(ctx, address)
+	at, err := ReachPeer(ctx, address)
 	if err != nil {
 		return err
 	}
-	if c.foundAddresses { // on a machine with several networks peers must be in one
+	if c.FoundAddresses { // on a machine with several networks peers must be in one
 		if c.Addresses, err = hostaddr.Find(at.Addr()); err != nil {
 			return err
 		}
 	}
-	j := &joiner{Config: c, token: t, at: at, say: in.Say}
+	j := &joiner{Applicant: c, token: t, at: at, say: in.Say}
 	if err = j.join(ctx, now); errors.Is(err, errEnoughFull) {
 		j.token.Worker = true // it tells what to ask for; the mesh goes by its record
 		err = j.join(ctx, now)
@@ -81,7 +95,7 @@ var errEnoughFull = errors.New("the mesh has enough full peers")
 
 // joiner is a machine on its way into the mesh.
 type joiner struct {
-	Config
+	Applicant
 
 	token identity.Token
 	at    netip.AddrPort // the peer that it asks
@@ -108,7 +122,7 @@ func (j *joiner) join(ctx context.Context, now time.Time) (err error) {
 	}
 	defer func() { err = errors.Join(err, attempt.removeUnlessOpen(err)) }()
 	if attempt.resumed { // and was cut off, maybe with the mesh's keys written
-		if err := os.RemoveAll(string(j.keyringDir())); err != nil {
+		if err := os.RemoveAll(string(j.Keys())); err != nil {
 			return fmt.Errorf("remove keys of the earlier attempt to join: %w", err)
 		}
 	}
@@ -118,21 +132,21 @@ func (j *joiner) join(ctx context.Context, now time.Time) (err error) {
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, os.RemoveAll(string(j.keyringDir())))
+			err = errors.Join(err, os.RemoveAll(string(j.Keys())))
 		}
 	}()
 	if reply.Worker != nil {
-		return storeWorker(r, j.Config, *reply.Worker, attempt.Keys)
+		return storeWorker(r, j.Applicant, *reply.Worker, attempt.Keys)
 	}
-	return storeBundle(r, j.Config, reply.Bundle, attempt.Keys, now)
+	return storeBundle(r, j.Applicant, reply.Bundle, attempt.Keys, now)
 }
 
 // makeRequest returns the request to join, and the attempt that has its keys.
 func (j *joiner) makeRequest() (*joinAttempt, identity.JoinRequest, error) {
 	req := identity.JoinRequest{
 		Name: member.Name(j.Name), Addresses: j.Addresses, Port: int32(j.Port), Zone: j.Zone,
-		APIOnly: j.APIOnly(), Declines: j.declinedRoles(), FeatureLevel: fsm.MaxLevel,
-		MayBeWorker: !j.token.Worker && j.key == nil && !j.APIOnly(),
+		APIOnly: j.APIOnly, Declines: j.Declines, FeatureLevel: fsm.MaxLevel,
+		MayBeWorker: !j.token.Worker && j.key == nil && !j.APIOnly,
 	}
 	attempt, err := findAttempt(j.DataDir, j.token.Worker)
 	if err != nil {
@@ -164,23 +178,23 @@ func (j *joiner) postJoin(ctx context.Context, req identity.JoinRequest, out any
 // either side: what it lacks itself, what the mesh has against it, and where one
 // of them does not reach the other.
 func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) error {
-	held, m := preflight.Look(ctx, j.forPreflight())
+	held, m := preflight.Look(ctx, j.Config)
 	defer held.Close()
-	if err := errors.Join(preflight.Judge(j.forPreflight(), m), ProbeEngine(ctx, j.Config)); err != nil {
+	if err := errors.Join(preflight.Judge(j.Config, m), j.ProbeEngine(ctx)); err != nil {
 		return err
 	}
-	called := answerCalls(held)
+	called := answerCalls(ctx, held)
 	req.Callback = &called
 	var check identity.JoinCheck
 	undo := func() error { return nil }
 	if !m.HasPeer { // else the firewall has the peer's rules already
-		undo = j.forPreflight().AdmitCallback(ctx, j.at.Addr())
+		undo = j.AdmitCallback(ctx, j.at.Addr())
 	}
 	asked := time.Now()
 	err := j.postJoin(ctx, req, &check)
 	answered := time.Now()
 	if err != nil {
-		err = j.forPreflight().ExplainClosedPorts(ctx, explainJoinError(err), j.at.Addr())
+		err = j.ExplainClosedPorts(ctx, ExplainError(err), j.at.Addr())
 	}
 	if left := undo(); left != nil {
 		j.sayLine(fmt.Sprintf("the firewall stays open for %s: %v", j.at.Addr(), left))
@@ -211,14 +225,14 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 
 // checkNetwork trusts an address that the user has given. WireGuard sends from whichever fits.
 func (j *joiner) checkNetwork(check identity.JoinCheck) error {
-	if !j.foundAddresses || j.APIOnly() || check.Settings["overlay"] == string(network.OverlayWireGuard) {
+	if !j.FoundAddresses || j.APIOnly || check.Settings["overlay"] == string(network.OverlayWireGuard) {
 		return nil
 	}
 	return hostaddr.CheckSameNetwork(j.at.Addr(), j.Addresses[0], check.Peers)
 }
 
-// explainJoinError adds what to do if the peer that was asked is not trusted.
-func explainJoinError(err error) error {
+// ExplainError adds what to do if the peer that was asked is not trusted.
+func ExplainError(err error) error {
 	if bad, ok := errors.AsType[x509.CertificateInvalidError](err); ok && bad.Reason == x509.Expired {
 		return hint.Add(fmt.Errorf("the clock of this machine says %s, and the mesh's certificate is not valid then", time.Now().Format(time.RFC1123)), "set it (`timedatectl set-ntp true`, `date`)")
 	}
@@ -271,21 +285,21 @@ func (j *joiner) judgeSettings(mesh map[string]string) error {
 		j.sayLine(fmt.Sprintf("vip %s of the configuration file counts only when a mesh is made: this one has %s, which `skein setting change vip` changes", j.VIP, vip))
 	}
 	theirs := s.Encode()
-	ours := j.sharedSettings().Encode()
-	for _, name := range FirstPeerOnly() {
-		if slices.Contains(j.given, name) && ours[name] != theirs[name] {
+	ours := j.Wanted.Encode()
+	for _, name := range j.Given {
+		if ours[name] != theirs[name] {
 			return hint.Add(fmt.Errorf("%s %s: the mesh has %s", name, ours[name], theirs[name]), "leave it out of the configuration file: the new peer is told")
 		}
 	}
-	if j.APIOnly() {
+	if j.APIOnly {
 		return nil
 	}
 	return preflight.CheckTunnel(s.Overlay)
 }
 
-// parseJoinAddress reads where a peer is, as people write it: a host, one with
+// ParseAddress reads where a peer is, as people write it: a host, one with
 // a port, or the URL of its API.
-func parseJoinAddress(text string) (string, error) {
+func ParseAddress(text string) (string, error) {
 	host := strings.TrimSuffix(strings.TrimPrefix(text, "https://"), "/")
 	port := strconv.Itoa(link.DefaultPort)
 	if h, p, err := net.SplitHostPort(host); err == nil {
@@ -303,8 +317,8 @@ func parseJoinAddress(text string) (string, error) {
 // reachWithin bounds the first connection to the peer that the user has named.
 const reachWithin = 5 * time.Second
 
-// reachPeer returns at which address a peer takes connections.
-func reachPeer(ctx context.Context, address string) (netip.AddrPort, error) {
+// ReachPeer returns at which address a peer takes connections.
+func ReachPeer(ctx context.Context, address string) (netip.AddrPort, error) {
 	conn, err := (&net.Dialer{Timeout: reachWithin}).DialContext(ctx, "tcp", address)
 	if _, ok := errors.AsType[*net.DNSError](err); ok {
 		return netip.AddrPort{}, hint.Add(fmt.Errorf("join %s: this machine does not find the name: %w", address, err), "say the IP address that `skein status` shows there")
@@ -329,7 +343,7 @@ func reachPeer(ctx context.Context, address string) (netip.AddrPort, error) {
 }
 
 // storeBundle writes keys, certificates and settings from the mesh's reply to the data directory.
-func storeBundle(r *datadir.Record, c Config, b identity.Bundle, keys map[identity.Use][]byte, now time.Time) error {
+func storeBundle(r *datadir.Record, c Applicant, b identity.Bundle, keys map[identity.Use][]byte, now time.Time) error {
 	if err := datadir.MakePrivate(c.DataDir); err != nil {
 		return err
 	}
@@ -341,32 +355,31 @@ func storeBundle(r *datadir.Record, c Config, b identity.Bundle, keys map[identi
 	if err != nil {
 		return err
 	}
-	if err := c.keyringDir().Create(keyring); err != nil {
+	if err := c.Keys().Create(keyring); err != nil {
 		return err
 	}
 	for use, p := range pairs {
-		if err := c.keyringDir().Put(use, p); err != nil {
+		if err := c.Keys().Put(use, p); err != nil {
 			return err
 		}
 	}
 	if r.Settings, err = datadir.DecodeSettings(b.Settings); err != nil {
 		return err
 	}
-	if !c.APIOnly() {
-		if r.PodCIDRs, err = parsePrefixes(b.Settings[podCIDRSetting]); err != nil {
+	if !c.APIOnly {
+		if r.PodCIDRs, err = roster.ParsePrefixes(b.Settings[roster.PodCIDRSetting]); err != nil {
 			return err
 		}
 	}
 	r.Seeds = b.Peers
-	c.adoptSettings(r.Settings)
-	certs, _, err := c.keyringDir().Ensure(keyring, r.DescribeMachine(c.Addresses), now)
+	certs, _, err := c.Keys().Ensure(keyring, r.DescribeMachine(c.Addresses), now)
 	if err != nil {
 		return err
 	}
-	if err := datadir.WriteKubeconfig(c.machine(), keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin]); err != nil {
+	if err := datadir.WriteKubeconfig(c.Machine, keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin]); err != nil {
 		return err
 	}
-	return r.CreateFiles(c.machine(), c.Save)
+	return r.CreateFiles(c.Machine, func() error { return c.SaveConfig(c.Machine, r.Settings) })
 }
 
 // judgeClock returns an error if this machine's clock is far from that of the

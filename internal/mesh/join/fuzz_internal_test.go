@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"bytes"
@@ -19,7 +19,7 @@ import (
 // the token, and who is let in has a record and no authority.
 func FuzzJoin(f *testing.F) {
 	s := newJoinServer(f)
-	token, err := s.tokens.createToken(f.Context(), 1000, time.Hour, tokenClass{})
+	token, err := s.Tokens.createToken(f.Context(), 1000, time.Hour, tokenClass{})
 	if err != nil {
 		f.Fatal(err)
 	}

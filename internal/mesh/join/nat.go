@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"fmt"
@@ -9,6 +9,8 @@ import (
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/roster"
+	"skein.dev/skein/internal/mesh/wire"
 	"skein.dev/skein/network"
 )
 
@@ -21,51 +23,25 @@ func isTranslated(req identity.JoinRequest, from string) bool {
 	return !slices.Contains(req.Addresses, at.Unmap())
 }
 
-// isBehindNAT reports whether the machine on record goes by its address in the tunnel.
-func isBehindNAT(p *v1alpha1.Peer) bool {
-	return network.Peer{Addresses: parseAddrs(p.Spec.Addresses), PodCIDRs: parseValidPrefixes(p.Spec.PodCIDRs)}.IsBehindNAT()
-}
-
 // checkNAT refuses a worker behind NAT where there is no WireGuard, and one that is to become a full peer.
 func checkNAT(s datadir.Settings, req identity.JoinRequest, by identity.Joiner, known []v1alpha1.Peer) error {
 	switch {
 	case !isTranslated(req, by.From):
 	case by.Worker && s.Overlay != string(network.OverlayWireGuard):
-		return &refusal{
-			code: http.StatusBadRequest, message: fmt.Sprintf("the worker names the address %s and comes from %s", req.Addresses, by.From),
-			hint: "name that one with --address; behind NAT a worker can be only in a mesh that was made with --overlay=wireguard",
+		return &wire.Refusal{
+			Code: http.StatusBadRequest, Message: fmt.Sprintf("the worker names the address %s and comes from %s", req.Addresses, by.From),
+			Hint: "name that one with --address; behind NAT a worker can be only in a mesh that was made with --overlay=wireguard",
 		}
-	case !by.Worker && slices.ContainsFunc(known, func(p v1alpha1.Peer) bool { return p.Spec.Fingerprint == by.Fingerprint && isBehindNAT(&p) }):
+	case !by.Worker && slices.ContainsFunc(known, func(p v1alpha1.Peer) bool { return p.Spec.Fingerprint == by.Fingerprint && roster.IsBehindNAT(&p) }):
 		return refuseFullBehindNAT(req, by.From)
 	}
 	return nil
 }
 
 func refuseFullBehindNAT(req identity.JoinRequest, from string) error {
-	return &refusal{
-		code:    http.StatusPreconditionFailed,
-		message: fmt.Sprintf("%s is at %s and comes from %s: a full peer cannot be behind NAT", req.Name, req.Addresses[0], from),
-		hint:    "name an address at which the others reach it with --address; a worker may be behind NAT in a mesh that was made with --overlay=wireguard",
+	return &wire.Refusal{
+		Code:    http.StatusPreconditionFailed,
+		Message: fmt.Sprintf("%s is at %s and comes from %s: a full peer cannot be behind NAT", req.Name, req.Addresses[0], from),
+		Hint:    "name an address at which the others reach it with --address; a worker may be behind NAT in a mesh that was made with --overlay=wireguard",
 	}
 }
-
-// chooseWorkerAddress returns the address by which a worker on record goes while it connects from
-// host:port.
-func chooseWorkerAddress(worker *v1alpha1.Peer, from string) netip.Addr {
-	if isBehindNAT(worker) {
-		return network.AddressBehindNAT(parseValidPrefixes(worker.Spec.PodCIDRs))
-	}
-	at, _ := netip.ParseAddrPort(from) // the server's own word
-	return at.Addr().Unmap()
-}
-
-// listNodeAddresses returns the addresses of this machine's Node.
-func (n *node) listNodeAddresses() []netip.Addr {
-	if n.record.BehindNAT {
-		return []netip.Addr{network.AddressBehindNAT(n.record.PodCIDRs)}
-	}
-	return n.Addresses
-}
-
-// IsBehindNAT reports whether the peer that [FindPeer] has found is not reached at its addresses.
-func (c *Config) IsBehindNAT() bool { return c.behindNAT }

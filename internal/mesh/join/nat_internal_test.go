@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"encoding/json"
@@ -13,6 +13,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/network"
 )
 
@@ -20,7 +21,7 @@ func TestWorkersBehindOneNATGoByTheirAddressesInTheTunnel(t *testing.T) {
 	const router = "198.51.100.1"
 	s := newJoinServer(t)
 	join := func(name member.Name, requests map[identity.Use][]byte, callback *identity.Callback) (int, string) {
-		token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{worker: identity.IsWorkerRequest(requests)})
+		token, err := s.Tokens.createToken(t.Context(), 1, time.Hour, tokenClass{worker: identity.IsWorkerRequest(requests)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -37,11 +38,11 @@ func TestWorkersBehindOneNATGoByTheirAddressesInTheTunnel(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.settings.Overlay = string(network.OverlayAuto)
+		s.Settings.Overlay = string(network.OverlayAuto)
 		if code, said := join(name, asWorker, nil); code != http.StatusBadRequest || !strings.Contains(said, "--overlay=wireguard") {
 			t.Errorf("without WireGuard: %d %s", code, said)
 		}
-		s.settings.Overlay = string(network.OverlayWireGuard)
+		s.Settings.Overlay = string(network.OverlayWireGuard)
 		code, said := join(name, asWorker, nil)
 		var reply identity.JoinReply
 		if err := json.Unmarshal([]byte(said), &reply); err != nil || code != http.StatusOK {
@@ -49,18 +50,18 @@ func TestWorkersBehindOneNATGoByTheirAddressesInTheTunnel(t *testing.T) {
 		}
 		peer := s.joined(t)[i]
 		want := netip.MustParsePrefix(peer.Spec.PodCIDRs[0]).Addr().Next()
-		if !slices.Equal(peer.Spec.Addresses, []string{want.String()}) || chooseWorkerAddress(&peer, "203.0.113.1:1") != want {
+		if !slices.Equal(peer.Spec.Addresses, []string{want.String()}) || roster.ChooseWorkerAddress(&peer, "203.0.113.1:1") != want {
 			t.Errorf("%s is on record at %v, want %s wherever it comes from", name, peer.Spec.Addresses, want)
 		}
-		n := node{Config: DefaultConfig(), record: &datadir.Record{Name: name}}
+		n, r := newApplicant(), &datadir.Record{Name: name}
 		n.DataDir, n.Kubeconfig = t.TempDir(), filepath.Join(t.TempDir(), "kubeconfig")
-		if err := storeWorker(n.record, n.Config, *reply.Worker, key); err != nil {
+		if err := storeWorker(r, n, *reply.Worker, key); err != nil {
 			t.Fatal(err)
 		}
-		if n.record, err = datadir.LoadRecord(n.DataDir); err != nil {
+		if r, err = datadir.LoadRecord(n.DataDir); err != nil {
 			t.Fatal(err)
 		}
-		if got := n.listNodeAddresses(); !slices.Equal(got, []netip.Addr{want}) {
+		if got := network.AddressBehindNAT(r.PodCIDRs); !r.BehindNAT || got != want {
 			t.Errorf("the Node of %s has the addresses %v, want %s", name, got, want)
 		}
 		if code, said := join(name, asFull, &identity.Callback{}); !strings.Contains(said, "a full peer cannot be behind NAT") {

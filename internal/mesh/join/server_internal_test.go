@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"bytes"
@@ -20,6 +20,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/member/membertest"
@@ -28,52 +29,55 @@ import (
 	"skein.dev/skein/apiserver/storage/memstore"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/host/preflight"
+	"skein.dev/skein/internal/mesh/keys"
+	"skein.dev/skein/internal/mesh/roster"
 )
 
 // removePeer deletes a Peer as a removal does.
-func (s *joinServer) removePeer(tb testing.TB, name string) {
+func (s *Server) removePeer(tb testing.TB, name string) {
 	tb.Helper()
-	if err := (&leaving{peers: s.peers, name: name}).markLeaving(tb.Context(), true); err != nil {
+	if _, err := s.Peers.Patch(tb.Context(), name, types.MergePatchType, []byte(`{"spec":{"leaving":true}}`), metav1.PatchOptions{}); err != nil {
 		tb.Fatal(err)
 	}
-	if err := s.peers.Delete(tb.Context(), name, metav1.DeleteOptions{}); err != nil {
+	if err := s.Peers.Delete(tb.Context(), name, metav1.DeleteOptions{}); err != nil {
 		tb.Fatal(err)
 	}
 }
 
 // newJoinServer is that of a mesh of one peer.
-func newJoinServer(tb testing.TB) *joinServer {
+func newJoinServer(tb testing.TB) *Server {
 	tb.Helper()
 	api := servertest.Start(tb)
 	keyring, err := identity.NewKeyring(time.Now())
 	if err != nil {
 		tb.Fatal(err)
 	}
-	peers, err := newPeerClient(api.ClientConfig(selfUser))
+	peers, err := roster.NewClient(api.ClientConfig("system:apiserver"))
 	if err != nil {
 		tb.Fatal(err)
 	}
-	first := newPeer("first", v1alpha1.PeerSpec{
+	first := roster.NewPeer("first", v1alpha1.PeerSpec{
 		ServerID: "server-first", Class: v1alpha1.Full, Addresses: []string{"127.0.0.1"}, Port: 6443, Fingerprint: strings.Repeat("ab", 32),
 	})
 	if _, err := peers.Create(tb.Context(), first, metav1.CreateOptions{}); err != nil {
 		tb.Fatal(err)
 	}
 	s := memstore.New()
-	return &joinServer{
-		self: "first", keyring: newLiveKeyring(keyring), store: s, level: func() uint32 { return 1 }, tokens: &joinTokens{keyring: newLiveKeyring(keyring), store: s},
-		client: api.Admin, peers: peers, members: &membertest.View{}, slots: make(chan struct{}, maxJoins), log: slog.New(slog.DiscardHandler),
-		settings: datadir.Settings{
+	return NewServer(Config{
+		Self: "first", Keyring: keys.NewKeyring(keyring), Store: s, UsedLevel: func() uint32 { return 1 }, Tokens: &Tokens{Keyring: keys.NewKeyring(keyring), Store: s},
+		Client: api.Admin, Peers: peers, View: &membertest.View{}, Log: slog.New(slog.DiscardHandler),
+		Settings: datadir.Settings{
 			ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.42.0.0/16")}, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
 			ClusterDomain: "cluster.local",
 		},
-	}
+	})
 }
 
 // joined are the peers on record that were not there at first.
-func (s *joinServer) joined(tb testing.TB) []v1alpha1.Peer {
+func (s *Server) joined(tb testing.TB) []v1alpha1.Peer {
 	tb.Helper()
-	known, err := s.peers.List(tb.Context(), metav1.ListOptions{})
+	known, err := s.Peers.List(tb.Context(), metav1.ListOptions{})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -103,12 +107,12 @@ func joinAs(tb testing.TB, name string) identity.JoinRequest {
 }
 
 // ask sends the request from this machine.
-func ask(tb testing.TB, s *joinServer, token identity.Token, req identity.JoinRequest) *httptest.ResponseRecorder {
+func ask(tb testing.TB, s *Server, token identity.Token, req identity.JoinRequest) *httptest.ResponseRecorder {
 	tb.Helper()
 	return askFrom(tb, "127.0.0.1", s, token, req)
 }
 
-func askFrom(tb testing.TB, from string, s *joinServer, token identity.Token, req identity.JoinRequest) *httptest.ResponseRecorder {
+func askFrom(tb testing.TB, from string, s *Server, token identity.Token, req identity.JoinRequest) *httptest.ResponseRecorder {
 	tb.Helper()
 	body, err := json.Marshal(req)
 	if err != nil {
@@ -124,11 +128,11 @@ func askFrom(tb testing.TB, from string, s *joinServer, token identity.Token, re
 
 func TestAProgramThatIsTooOldForTheMeshIsNotAdmitted(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
+	token, err := s.Tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.level = func() uint32 { return 2 }
+	s.UsedLevel = func() uint32 { return 2 }
 	req := joinAs(t, "old")
 	if w := ask(t, s, token, req); w.Code != http.StatusPreconditionFailed || !strings.Contains(w.Body.String(), "the program of old is too old") {
 		t.Errorf("got %d %s", w.Code, w.Body)
@@ -141,7 +145,7 @@ func TestAProgramThatIsTooOldForTheMeshIsNotAdmitted(t *testing.T) {
 
 func TestATokenForOneMachineAdmitsOneHoweverManyAsk(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
+	token, err := s.Tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,12 +177,12 @@ func TestATokenForOneMachineAdmitsOneHoweverManyAsk(t *testing.T) {
 	if known := s.joined(t); len(known) != 1 || known[0].Name != winner {
 		t.Errorf("on record: %+v; want %s alone", known, winner)
 	}
-	events, err := s.client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "reason=Joined"})
+	events, err := s.Client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "reason=Joined"})
 	if err != nil || len(events.Items) == 0 || events.Items[0].InvolvedObject.Name != winner || !strings.Contains(events.Items[0].Message, token.ID) ||
 		events.Items[0].Count != 1 || events.Items[0].FirstTimestamp.IsZero() || events.Items[0].LastTimestamp.IsZero() {
 		t.Errorf("events: %+v, %v; want one with its time about %s and token %s", events, err, winner, token.ID)
 	}
-	if err := s.tokens.revokeToken(t.Context(), token.ID); err != nil {
+	if err := s.Tokens.revokeToken(t.Context(), token.ID); err != nil {
 		t.Fatal(err)
 	}
 	if w := ask(t, s, token, requests[winner]); w.Code != http.StatusUnauthorized {
@@ -188,7 +192,7 @@ func TestATokenForOneMachineAdmitsOneHoweverManyAsk(t *testing.T) {
 
 func TestARefusedNameDoesNotSpendTheToken(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 2, time.Hour, tokenClass{})
+	token, err := s.Tokens.createToken(t.Context(), 2, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -207,20 +211,20 @@ func TestARefusedNameDoesNotSpendTheToken(t *testing.T) {
 
 func TestNothingThatTheMeshKeepsOpensIt(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 3, time.Hour, tokenClass{})
+	token, err := s.Tokens.createToken(t.Context(), 3, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if w := ask(t, s, token, joinAs(t, "a")); w.Code != http.StatusOK {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
-	for e := range s.store.Local().Ascend("/", "/") {
+	for e := range s.Store.Local().Ascend("/", "/") {
 		if bytes.Contains(e.Value, []byte(token.Secret)) {
 			t.Errorf("%s holds the token's secret: %s", e.Key, e.Value)
 		}
 	}
 	w := httptest.NewRecorder()
-	s.tokens.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, identity.TokensPath, nil))
+	s.Tokens.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, identity.TokensPath, nil))
 	var list identity.TokenList
 	if err := json.Unmarshal(w.Body.Bytes(), &list); err != nil || len(list.Tokens) != 1 || len(list.Tokens[0].Hash) > 0 || len(list.Tokens[0].Joined) != 1 {
 		t.Errorf("the list says %s, %v", w.Body, err)
@@ -228,10 +232,10 @@ func TestNothingThatTheMeshKeepsOpensIt(t *testing.T) {
 }
 
 // serveJoins has handle answer joiners with the certificate of s, and returns where.
-func serveJoins(t *testing.T, s *joinServer, handle http.HandlerFunc) string {
+func serveJoins(t *testing.T, s *Server, handle http.HandlerFunc) string {
 	t.Helper()
 	at := httptest.NewUnstartedServer(handle)
-	pair, err := s.keyring.Load().Issue(identity.UseAPIServer, identity.Machine{Name: "first", ServerID: "1", Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}}, time.Now())
+	pair, err := s.Keyring.Load().Issue(identity.UseAPIServer, identity.Machine{Name: "first", ServerID: "1", Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -249,7 +253,7 @@ func serveJoins(t *testing.T, s *joinServer, handle http.HandlerFunc) string {
 // has spent the token.
 func TestAJoinWhoseAnswerWasLostCanBeRepeated(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
+	token, err := s.Tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -263,8 +267,8 @@ func TestAJoinWhoseAnswerWasLostCanBeRepeated(t *testing.T) {
 	})
 
 	dir := t.TempDir()
-	c := DefaultConfig()
-	c.Name, c.DataDir, c.Kubeconfig, c.Engine = "late", filepath.Join(dir, "data"), filepath.Join(dir, "kubeconfig.yaml"), NoEngine
+	c := newApplicant()
+	c.Name, c.DataDir, c.Kubeconfig, c.APIOnly = "late", filepath.Join(dir, "data"), filepath.Join(dir, "kubeconfig.yaml"), true
 	c.Addresses, c.Port = []netip.Addr{netip.MustParseAddr("127.0.0.3")}, findFreePort(t)
 	c.GuardPort = findFreePort(t)
 	join := func(ctx context.Context) error {
@@ -273,7 +277,7 @@ func TestAJoinWhoseAnswerWasLostCanBeRepeated(t *testing.T) {
 	if err := join(t.Context()); err == nil {
 		t.Fatal("a join whose answer was lost succeeded")
 	}
-	if err := c.keyringDir().Create(s.keyring.Load()); err != nil { // as one that is killed while it stores the answer
+	if err := c.Keys().Create(s.Keyring.Load()); err != nil { // as one that is killed while it stores the answer
 		t.Fatal(err)
 	}
 	if err := join(t.Context()); err != nil {
@@ -287,51 +291,6 @@ func TestAJoinWhoseAnswerWasLostCanBeRepeated(t *testing.T) {
 	}
 }
 
-func TestADataDirectoryThatWasOpenToAllIsMadePrivate(t *testing.T) {
-	dir, err := os.MkdirTemp("", "sk-") //nolint:usetesting // sockets need a short path
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer os.RemoveAll(dir)
-	c := DefaultConfig()
-	c.Name, c.DataDir, c.StateDir, c.Kubeconfig, c.Engine = "p", filepath.Join(dir, "data"), filepath.Join(dir, "run"), filepath.Join(dir, "kubeconfig.yaml"), NoEngine
-	c.Addresses, c.Port = []netip.Addr{netip.MustParseAddr("127.0.0.4")}, findFreePort(t)
-	c.GuardPort = findFreePort(t)
-	check := func(when string) {
-		t.Helper()
-		i, err := os.Stat(c.DataDir)
-		if err != nil || i.Mode().Perm() != 0o700 {
-			t.Errorf("%s: %v, %v; want 0700", when, i.Mode(), err)
-		}
-	}
-	open := func() {
-		t.Helper()
-		if err := os.MkdirAll(c.DataDir, 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Chmod(c.DataDir, 0o755); err != nil {
-			t.Fatal(err)
-		}
-	}
-	open()
-	keyring, err := identity.NewKeyring(time.Now())
-	if err == nil {
-		err = c.keyringDir().Create(keyring) // an earlier call was killed
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := Create(t.Context(), c, time.Now()); err != nil {
-		t.Fatal(err)
-	}
-	check("made")
-	open()
-	if _, err := Prepare(t.Context(), c, "/bin/true"); err != nil {
-		t.Fatal(err)
-	}
-	check("started")
-}
-
 func TestJoinTakesAddressesAsPeopleWriteThem(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -339,7 +298,7 @@ func TestJoinTakesAddressesAsPeopleWriteThem(t *testing.T) {
 		"198.19.7.1": "198.19.7.1:6443", "2001:db8::1": "[2001:db8::1]:6443", "[2001:db8::1]": "[2001:db8::1]:6443", "https://[2001:db8::1]:7443": "[2001:db8::1]:7443",
 		"": "", "http://node1": "", "node1:api": "", "root@node1": "", "node1/path": "",
 	} {
-		if got, err := parseJoinAddress(text); got != want || (err == nil) != (want != "") {
+		if got, err := ParseAddress(text); got != want || (err == nil) != (want != "") {
 			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)
 		}
 	}
@@ -348,7 +307,7 @@ func TestJoinTakesAddressesAsPeopleWriteThem(t *testing.T) {
 func TestAnAddressThatAPeerHasIsRefused(t *testing.T) {
 	s := newJoinServer(t)
 	req := joinAs(t, "second")
-	known := []v1alpha1.Peer{*newPeer("first", v1alpha1.PeerSpec{ServerID: "1", Addresses: formatAll(req.Addresses), Port: 6443})}
+	known := []v1alpha1.Peer{*roster.NewPeer("first", v1alpha1.PeerSpec{ServerID: "1", Addresses: roster.FormatAll(req.Addresses), Port: 6443})}
 	if err := s.checkAddresses(req, known); err == nil || err.Error() != "address "+req.Addresses[0].String()+": the peer first has it already" {
 		t.Errorf("got %v", err)
 	}
@@ -363,5 +322,29 @@ func TestAnAddressThatAPeerHasIsRefused(t *testing.T) {
 	known[0].Spec.Leaving, req.APIOnly = true, false
 	if err := s.checkAddresses(req, known); err != nil {
 		t.Errorf("the address of a peer that leaves: %v", err)
+	}
+}
+
+// newApplicant returns a machine whose settings are the mesh's, and of which nothing but its ports is checked.
+func newApplicant() Applicant {
+	return Applicant{
+		Config: preflight.Config{
+			Machine: datadir.Machine{Port: 6443}, GuardPort: 6444, NodePort: 10250,
+			CheckVolumes: func() error { return nil }, ProbeEngine: func(context.Context) error { return nil },
+		},
+		Wanted: datadir.Settings{
+			ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.42.0.0/16")}, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
+		},
+		SaveConfig: func(datadir.Machine, datadir.Settings) error { return nil },
+	}
+}
+
+func TestAFlagThatCannotBeReadMakesNoToken(t *testing.T) {
+	for _, name := range []string{"worker", "witness"} {
+		w := httptest.NewRecorder()
+		(&Tokens{}).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/?uses=1&ttl=1h&"+name+"=yes", nil))
+		if w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), name) {
+			t.Errorf("%s: got %d %s", name, w.Code, w.Body)
+		}
 	}
 }

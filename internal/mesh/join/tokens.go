@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"context"
@@ -6,18 +6,19 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/apinames"
+	"skein.dev/skein/internal/mesh/keys"
+	"skein.dev/skein/internal/mesh/roster"
+	"skein.dev/skein/internal/mesh/wire"
 )
 
 const (
-	// joinTokenKeys are one key for each join token, its value a
-	// identity.TokenRecord. They are no Secrets: the right to read
-	// or write Secrets must not let a machine join.
-	joinTokenKeys = "/skein/join-tokens/"
 	// tokenMemory is how long a token that has expired can still be told from
 	// one that never was.
 	tokenMemory = 7 * 24 * time.Hour
@@ -25,12 +26,12 @@ const (
 	maxTokenTTL = 365 * 24 * time.Hour
 )
 
-// joinTokens keeps the records of join tokens in the store.
-type joinTokens struct {
-	keyring *liveKeyring
-	store   store.Store
-	at      string // where machines that join reach this peer
-	port    int    // of the API
+// Tokens keeps the records of join tokens in the store.
+type Tokens struct {
+	Keyring *keys.Keyring
+	Store   store.Store
+	Address string // where machines that join reach this peer
+	Port    int    // of the API
 }
 
 // errNoToken says that there is no token of an ID.
@@ -40,8 +41,8 @@ var errNoToken = errors.New("there is no such token")
 type tokenClass struct{ worker, witness bool }
 
 // createToken makes a token for so many machines that is good for ttl.
-func (t *joinTokens) createToken(ctx context.Context, uses int, ttl time.Duration, class tokenClass) (identity.Token, error) {
-	token, err := t.keyring.Load().NewToken()
+func (t *Tokens) createToken(ctx context.Context, uses int, ttl time.Duration, class tokenClass) (identity.Token, error) {
+	token, err := t.Keyring.Load().NewToken()
 	if err != nil {
 		return token, err
 	}
@@ -54,11 +55,11 @@ func (t *joinTokens) createToken(ctx context.Context, uses int, ttl time.Duratio
 }
 
 // joinAddress returns where a machine is told to join.
-func (t *joinTokens) joinAddress() string {
-	if vip := describeVIP(t.store.Local(), t.port); vip != nil && vip.Peer != "" {
+func (t *Tokens) joinAddress() string {
+	if vip := apinames.DescribeVIP(t.Store.Local(), t.Port); vip != nil && vip.Peer != "" {
 		return vip.Address // good for as long as a token is
 	}
-	return t.at
+	return t.Address
 }
 
 // tokenTxn returns what stores r if its key is at mod.
@@ -67,7 +68,7 @@ func tokenTxn(mod store.Revision, r identity.TokenRecord) (store.Txn, error) {
 	if err != nil {
 		return store.Txn{}, fmt.Errorf("encode token %s: %w", r.ID, err)
 	}
-	key := joinTokenKeys + r.ID
+	key := roster.JoinTokenKeys + r.ID
 	return store.Txn{
 		Compare: []store.Compare{{Key: key, ModRevision: mod}},
 		Ops:     []store.Op{{Key: key, Value: raw, TTL: int64((time.Until(r.Expires) + tokenMemory).Seconds())}},
@@ -75,12 +76,12 @@ func tokenTxn(mod store.Revision, r identity.TokenRecord) (store.Txn, error) {
 }
 
 // writeRecord stores r if its key is at mod, and says whether it was.
-func (t *joinTokens) writeRecord(ctx context.Context, mod store.Revision, r identity.TokenRecord) (held bool, err error) {
+func (t *Tokens) writeRecord(ctx context.Context, mod store.Revision, r identity.TokenRecord) (held bool, err error) {
 	txn, err := tokenTxn(mod, r)
 	if err != nil {
 		return false, err
 	}
-	result, err := t.store.Propose(ctx, txn)
+	result, err := t.Store.Propose(ctx, txn)
 	if err != nil {
 		return false, fmt.Errorf("store token %s: %w", r.ID, err)
 	}
@@ -88,11 +89,11 @@ func (t *joinTokens) writeRecord(ctx context.Context, mod store.Revision, r iden
 }
 
 // findRecord returns the record of a token that is good, and the revision it stands at.
-func (t *joinTokens) findRecord(ctx context.Context, token identity.Token) (r identity.TokenRecord, mod store.Revision, err error) {
-	key := joinTokenKeys + token.ID
-	e := t.store.Local().Get(key)
+func (t *Tokens) findRecord(ctx context.Context, token identity.Token) (r identity.TokenRecord, mod store.Revision, err error) {
+	key := roster.JoinTokenKeys + token.ID
+	e := t.Store.Local().Get(key)
 	if e == nil { // made a moment ago through another peer, perhaps
-		view, err := t.store.Current(ctx)
+		view, err := t.Store.Current(ctx)
 		if err != nil {
 			return r, 0, fmt.Errorf("look up token: %w", err)
 		}
@@ -109,7 +110,7 @@ func (t *joinTokens) findRecord(ctx context.Context, token identity.Token) (r id
 // spendUse spends one use of token on the machine by. When it returns without
 // an error the use is on record with a majority of the voters, so that no
 // other peer gives it a second time.
-func (t *joinTokens) spendUse(ctx context.Context, token identity.Token, by identity.Joiner) error {
+func (t *Tokens) spendUse(ctx context.Context, token identity.Token, by identity.Joiner) error {
 	for {
 		r, mod, err := t.findRecord(ctx, token)
 		if err != nil {
@@ -126,29 +127,29 @@ func (t *joinTokens) spendUse(ctx context.Context, token identity.Token, by iden
 	}
 }
 
-// revoke makes a token worthless.
-func (t *joinTokens) revokeToken(ctx context.Context, id string) error {
-	view, err := t.store.Current(ctx)
+// revokeToken makes a token worthless.
+func (t *Tokens) revokeToken(ctx context.Context, id string) error {
+	view, err := t.Store.Current(ctx)
 	if err != nil {
 		return fmt.Errorf("look up token: %w", err)
 	}
-	key := joinTokenKeys + id
+	key := roster.JoinTokenKeys + id
 	if id == "" || view.Get(key) == nil {
 		return errNoToken
 	}
-	if _, err := t.store.Propose(ctx, store.Txn{Ops: []store.Op{{Key: key, Delete: true}}}); err != nil {
+	if _, err := t.Store.Propose(ctx, store.Txn{Ops: []store.Op{{Key: key, Delete: true}}}); err != nil {
 		return fmt.Errorf("revoke token %s: %w", id, err)
 	}
 	return nil
 }
 
-func (t *joinTokens) listTokens(ctx context.Context) (identity.TokenList, error) {
+func (t *Tokens) listTokens(ctx context.Context) (identity.TokenList, error) {
 	all := identity.TokenList{Tokens: []identity.TokenRecord{}}
-	view, err := t.store.Current(ctx)
+	view, err := t.Store.Current(ctx)
 	if err != nil {
 		return all, fmt.Errorf("list tokens: %w", err)
 	}
-	for e := range view.Ascend(joinTokenKeys, joinTokenKeys) {
+	for e := range view.Ascend(roster.JoinTokenKeys, roster.JoinTokenKeys) {
 		var r identity.TokenRecord
 		if err := json.Unmarshal(e.Value, &r); err != nil {
 			return all, fmt.Errorf("decode %s: %w", e.Key, err)
@@ -160,14 +161,14 @@ func (t *joinTokens) listTokens(ctx context.Context) (identity.TokenList, error)
 }
 
 // ServeHTTP implements http.Handler at identity.TokensPath, behind authorization.
-func (t *joinTokens) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (t *Tokens) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var answer any
 	var err error
 	switch r.Method {
 	case http.MethodPost:
 		uses, ttl, bad := parseTokenLimits(r.URL.Query().Get("uses"), r.URL.Query().Get("ttl"))
-		worker, badWorker := readQueryFlag(r, "worker")
-		witness, badWitness := readQueryFlag(r, "witness")
+		worker, badWorker := wire.ReadQueryFlag(r, "worker")
+		witness, badWitness := wire.ReadQueryFlag(r, "witness")
 		if bad = errors.Join(bad, badWorker, badWitness); bad != nil {
 			http.Error(w, bad.Error(), http.StatusBadRequest)
 			return
@@ -204,4 +205,42 @@ func parseTokenLimits(usesText, ttlText string) (uses int, ttl time.Duration, er
 		return 0, 0, fmt.Errorf("ttl %q: must be a duration from 1s to %v", ttlText, maxTokenTTL)
 	}
 	return uses, ttl, nil
+}
+
+// voidAdmissions has no token for full peers admit the machine again that has the key: it is a
+// worker now, and may still have the token by which it came.
+func (t *Tokens) voidAdmissions(ctx context.Context, fingerprint string) error {
+	view, err := t.Store.Current(ctx)
+	if err != nil {
+		return fmt.Errorf("look up tokens: %w", err)
+	}
+	for e := range view.Ascend(roster.JoinTokenKeys, roster.JoinTokenKeys) {
+		var r identity.TokenRecord
+		if err := json.Unmarshal(e.Value, &r); err != nil {
+			return fmt.Errorf("decode %s: %w", e.Key, err)
+		}
+		i := slices.IndexFunc(r.Joined, func(j identity.Joiner) bool { return j.Fingerprint == fingerprint })
+		if i < 0 || r.Worker {
+			continue
+		}
+		r.Joined[i].Fingerprint = "" // the use stays spent
+		held, err := t.writeRecord(ctx, e.ModRevision, r)
+		if err != nil {
+			return err
+		}
+		if !held { // another machine has come by it meanwhile
+			return t.voidAdmissions(ctx, fingerprint)
+		}
+	}
+	return nil
+}
+
+// Invite makes a token for one machine that the cluster autoscaler is about to create. It implements that
+// part of nodegroup.Mesh.
+func (t *Tokens) Invite(ctx context.Context, fullPeer bool, ttl time.Duration) (token, address string, revoke func(context.Context) error, err error) {
+	made, err := t.createToken(ctx, 1, ttl, tokenClass{worker: !fullPeer})
+	if err != nil {
+		return "", "", nil, err
+	}
+	return made.String(), t.joinAddress(), func(ctx context.Context) error { return t.revokeToken(ctx, made.ID) }, nil
 }

@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"context"
@@ -7,15 +7,20 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/apinames"
+	"skein.dev/skein/internal/mesh/roster"
+	"skein.dev/skein/internal/mesh/wire"
 	"skein.dev/skein/network"
 )
 
@@ -23,20 +28,20 @@ import (
 func checkClass(req identity.JoinRequest, workerToken, hasEnoughFull bool) error {
 	switch worker := identity.IsWorkerRequest(req.Requests); {
 	case workerToken && !worker:
-		return &refusal{code: http.StatusForbidden, message: "the token admits workers only", hint: "`skein token create` makes one for a full peer"}
+		return &wire.Refusal{Code: http.StatusForbidden, Message: "the token admits workers only", Hint: "`skein token create` makes one for a full peer"}
 	case worker && !workerToken && !hasEnoughFull:
-		return &refusal{code: http.StatusForbidden, message: "the token is not a worker's", hint: "`skein token create --worker` makes one"}
+		return &wire.Refusal{Code: http.StatusForbidden, Message: "the token is not a worker's", Hint: "`skein token create --worker` makes one"}
 	case worker && req.APIOnly:
-		return &refusal{code: http.StatusBadRequest, message: "a worker runs pods: without an engine it has nothing to do"}
+		return &wire.Refusal{Code: http.StatusBadRequest, Message: "a worker runs pods: without an engine it has nothing to do"}
 	}
 	return nil
 }
 
 // countEnoughFull returns the number of full peers if further machines are to be workers, else 0.
 // Those that are lost do not count.
-func (s *joinServer) countEnoughFull(known []v1alpha1.Peer) int {
-	enough, _ := strconv.Atoi(setting.Find(s.store.Local(), setting.FullPeers)) // Find has checked it
-	if n := len(listFullPeers(slices.DeleteFunc(slices.Clone(known), s.isGone), "")); n >= enough {
+func (s *Server) countEnoughFull(known []v1alpha1.Peer) int {
+	enough, _ := strconv.Atoi(setting.Find(s.Store.Local(), setting.FullPeers)) // Find has checked it
+	if n := len(roster.ListFullPeers(slices.DeleteFunc(slices.Clone(known), s.isGone), "")); n >= enough {
 		return n
 	}
 	return 0
@@ -46,30 +51,30 @@ func (s *joinServer) countEnoughFull(known []v1alpha1.Peer) int {
 // dead ones included: with the name it could read the Secrets of the pods that are bound there,
 // with the server id pass for the other towards the pod network. By its key a machine is the one
 // that has the name: a full peer that becomes a worker, or a worker to which the reply was lost.
-func (s *joinServer) checkWorkerIdentity(ctx context.Context, req identity.JoinRequest, by identity.Joiner, known []v1alpha1.Peer) error {
+func (s *Server) checkWorkerIdentity(ctx context.Context, req identity.JoinRequest, by identity.Joiner, known []v1alpha1.Peer) error {
 	if err := identity.CheckWorkerName(req.Name); err != nil {
-		return &refusal{code: http.StatusConflict, message: err.Error(), hint: "choose another with --name"}
+		return &wire.Refusal{Code: http.StatusConflict, Message: err.Error(), Hint: "choose another with --name"}
 	}
-	if err := checkWorkerHasNoSAN(s.store.Local(), string(req.Name)); err != nil { // before the token is spent
+	if err := apinames.CheckWorkerHasNoSAN(s.Store.Local(), string(req.Name)); err != nil { // before the token is spent
 		return err
 	}
 	taken := func() error {
-		return &refusal{
-			code: http.StatusConflict, message: fmt.Sprintf("worker %s: the cluster has a machine of that name or id", req.Name),
-			hint: "choose another with --name; of a machine that is lost `skein remove` on a full peer frees the name",
+		return &wire.Refusal{
+			Code: http.StatusConflict, Message: fmt.Sprintf("worker %s: the cluster has a machine of that name or id", req.Name),
+			Hint: "choose another with --name; of a machine that is lost `skein remove` on a full peer frees the name",
 		}
 	}
-	isOnRecord := false
+	recorded := false
 	for _, p := range known {
 		switch own := p.Spec.Fingerprint == by.Fingerprint; {
 		case own && p.Name == string(req.Name):
-			isOnRecord = true
+			recorded = true
 		case own || p.Name == string(req.Name) || p.Spec.ServerID == string(req.ServerID):
 			return taken()
 		}
 	}
-	if !isOnRecord {
-		_, err := s.client.CoreV1().Nodes().Get(ctx, string(req.Name), metav1.GetOptions{})
+	if !recorded {
+		_, err := s.Client.CoreV1().Nodes().Get(ctx, string(req.Name), metav1.GetOptions{})
 		switch {
 		case err == nil:
 			return taken()
@@ -88,16 +93,16 @@ func sourceOf(by identity.Joiner) []netip.Addr {
 }
 
 // admitWorker is the rest of admitJoiner for a worker, which gets certificates and no key.
-func (s *joinServer) admitWorker(ctx context.Context, req identity.JoinRequest, by identity.Joiner, token string, known []v1alpha1.Peer) (*identity.JoinReply, error) {
+func (s *Server) admitWorker(ctx context.Context, req identity.JoinRequest, by identity.Joiner, token string, known []v1alpha1.Peer) (*identity.JoinReply, error) {
 	at := sourceOf(by)[0]
 	if isTranslated(req, by.From) {
-		ranges, err := claimPodCIDRs(ctx, s.store, s.settings.ClusterCIDRs, req.Name) // recordJoiner gets the same
+		ranges, err := roster.ClaimPodCIDRs(ctx, s.Store, s.Settings.ClusterCIDRs, req.Name) // recordJoiner gets the same
 		if err != nil {
 			return nil, err
 		}
 		at = network.AddressBehindNAT(ranges)
 	}
-	bundle, err := s.signWorker(req.Name, req.ServerID, at, req.Requests[identity.UseWorker])
+	bundle, err := s.SignWorker(req.Name, req.ServerID, at, req.Requests[identity.UseWorker])
 	if err != nil {
 		return nil, err
 	}
@@ -106,27 +111,27 @@ func (s *joinServer) admitWorker(ctx context.Context, req identity.JoinRequest, 
 	if err != nil {
 		return nil, err
 	}
-	if err := s.tokens.voidAdmissions(ctx, by.Fingerprint); err != nil {
+	if err := s.Tokens.voidAdmissions(ctx, by.Fingerprint); err != nil {
 		return nil, err
 	}
-	bundle.Settings, bundle.Peers = s.settingsFor(peer), listFullPeers(known, peer.Name)
+	bundle.Settings, bundle.Peers = s.settingsFor(peer), roster.ListFullPeers(known, peer.Name)
 	s.announceJoin(ctx, peer, token, by)
 	return &identity.JoinReply{Worker: bundle}, nil
 }
 
 // storeWorker writes what the mesh's reply has for a worker to the data directory.
-func storeWorker(r *datadir.Record, c Config, b identity.WorkerBundle, keys map[identity.Use][]byte) error {
+func storeWorker(r *datadir.Record, c Applicant, b identity.WorkerBundle, keys map[identity.Use][]byte) error {
 	if err := datadir.MakePrivate(c.DataDir); err != nil {
 		return err
 	}
-	w, err := c.keyringDir().PutWorker(b, keys[identity.UseWorker])
+	w, err := c.Keys().PutWorker(b, keys[identity.UseWorker])
 	if err != nil {
 		return err
 	}
 	if r.Settings, err = datadir.DecodeSettings(b.Settings); err != nil {
 		return err
 	}
-	if r.PodCIDRs, err = parsePrefixes(b.Settings[podCIDRSetting]); err != nil {
+	if r.PodCIDRs, err = roster.ParsePrefixes(b.Settings[roster.PodCIDRSetting]); err != nil {
 		return err
 	}
 	leaf, err := w.Pairs[identity.UseWorkerServer].Leaf()
@@ -135,9 +140,24 @@ func storeWorker(r *datadir.Record, c Config, b identity.WorkerBundle, keys map[
 	}
 	r.Worker, r.Seeds = true, b.Peers
 	r.BehindNAT = leaf.VerifyHostname(network.AddressBehindNAT(r.PodCIDRs).String()) == nil // the mesh has decided that
-	c.adoptSettings(r.Settings)
-	if err := datadir.WriteWorkerKubeconfig(c.machine(), w); err != nil {
+	if err := datadir.WriteWorkerKubeconfig(c.Machine, w); err != nil {
 		return err
 	}
-	return r.CreateFiles(c.machine(), c.Save)
+	return r.CreateFiles(c.Machine, func() error { return c.SaveConfig(c.Machine, r.Settings) })
+}
+
+// SignWorker makes the certificates of a worker. They name the one address that is proven to
+// be its own: with another it could pass for a server of somebody else.
+func (s *Server) SignWorker(name member.Name, id member.ServerID, at netip.Addr, request []byte) (*identity.WorkerBundle, error) {
+	if slices.ContainsFunc(s.Settings.ServiceCIDRs, func(r netip.Prefix) bool { return r.Contains(at) }) {
+		return nil, &wire.Refusal{Code: http.StatusForbidden, Message: fmt.Sprintf("worker %s comes from %s, which is an address of Services", name, at)}
+	}
+	if err := apinames.CheckWorkerHasNoSAN(s.Store.Local(), string(name), at.String()); err != nil {
+		return nil, err
+	}
+	b, err := s.Keyring.Load().SignWorker(identity.Machine{Name: name, ServerID: id, Addresses: []netip.Addr{at}}, request, time.Now())
+	if err != nil {
+		return nil, &wire.Refusal{Code: http.StatusBadRequest, Message: err.Error()}
+	}
+	return &b, nil
 }

@@ -1,4 +1,4 @@
-package daemon
+package join
 
 import (
 	"encoding/json"
@@ -14,6 +14,7 @@ import (
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/roster"
 )
 
 func TestATokenAdmitsWhatItWasMadeFor(t *testing.T) {
@@ -60,7 +61,7 @@ func TestATokenAdmitsWhatItWasMadeFor(t *testing.T) {
 		{"nor does it take its id", true, sameID, http.StatusConflict},
 		{"nor the name of all API servers", true, server, http.StatusConflict},
 	} {
-		token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{worker: row.token})
+		token, err := s.Tokens.createToken(t.Context(), 1, time.Hour, tokenClass{worker: row.token})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -71,7 +72,7 @@ func TestATokenAdmitsWhatItWasMadeFor(t *testing.T) {
 	if known := s.joined(t); len(known) > 0 {
 		t.Errorf("on record: %+v", known)
 	}
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{worker: true})
+	token, err := s.Tokens.createToken(t.Context(), 1, time.Hour, tokenClass{worker: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +96,7 @@ func TestATokenAdmitsWhatItWasMadeFor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.signWorker(worker.Name, worker.ServerID, netip.MustParseAddr("10.96.0.1"), worker.Requests[identity.UseWorker]); err == nil {
+	if _, err := s.SignWorker(worker.Name, worker.ServerID, netip.MustParseAddr("10.96.0.1"), worker.Requests[identity.UseWorker]); err == nil {
 		t.Error("one that comes from the address of the API's Service gets a certificate for it")
 	}
 	s.removePeer(t, "worker")
@@ -110,7 +111,7 @@ func TestATokenAdmitsWhatItWasMadeFor(t *testing.T) {
 func TestAMachineStaysTheSameInAnotherRole(t *testing.T) {
 	s := newJoinServer(t)
 	makeToken := func(worker bool) identity.Token {
-		token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{worker: worker})
+		token, err := s.Tokens.createToken(t.Context(), 1, time.Hour, tokenClass{worker: worker})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -142,7 +143,7 @@ func TestAMachineStaysTheSameInAnotherRole(t *testing.T) {
 			now.Spec.Fingerprint != before.Spec.Fingerprint || !slices.Equal(now.Spec.PodCIDRs, before.Spec.PodCIDRs) {
 			t.Fatalf("as a full peer: %d, %+v; before %+v", code, now.Spec, before.Spec)
 		}
-		restored, err := restoreSpec(t.Context(), s.peers, &now)
+		restored, err := roster.RestoreSpec(t.Context(), s.Peers, &now)
 		if err != nil || !reflect.DeepEqual(restored.Spec, before.Spec) || len(restored.Annotations) > 0 {
 			t.Errorf("had it not heard of that: %+v, %v; want %+v", restored, err, before.Spec)
 		}
@@ -160,7 +161,7 @@ func TestAMachineStaysTheSameInAnotherRole(t *testing.T) {
 
 func TestFromEnoughFullPeersOnMachinesJoinAsWorkers(t *testing.T) {
 	s := newJoinServer(t)
-	token, err := s.tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
+	token, err := s.Tokens.createToken(t.Context(), 1, time.Hour, tokenClass{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +175,7 @@ func TestFromEnoughFullPeersOnMachinesJoinAsWorkers(t *testing.T) {
 	if n := told("second", true); n != 0 {
 		t.Errorf("a mesh of one says that %d are enough", n)
 	}
-	if _, err := s.store.Propose(t.Context(), store.Txn{Ops: []store.Op{{Key: setting.Key(setting.FullPeers), Value: []byte("1")}}}); err != nil {
+	if _, err := s.Store.Propose(t.Context(), store.Txn{Ops: []store.Op{{Key: setting.Key(setting.FullPeers), Value: []byte("1")}}}); err != nil {
 		t.Fatal(err)
 	}
 	if joiner, promoted, successor := told("second", true), told("second", false), told("first", true); joiner != 1 || promoted != 0 || successor != 0 {

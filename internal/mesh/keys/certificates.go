@@ -1,8 +1,9 @@
-package daemon
+package keys
 
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,25 +12,29 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"k8s.io/client-go/rest"
 
+	"skein.dev/skein/api/peerid"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/noproxy"
+	"skein.dev/skein/link"
 )
 
-// renewCheck is the period of the check whether a certificate must be renewed. That
+// RenewCheck is the period of the check whether a certificate must be renewed. That
 // happens when half of its lifetime is left: a renewal that failed can be repeated. It
 // is short for machines without a clock of their own: what they issue before they are told
 // the time is worthless afterwards.
-const renewCheck = time.Minute
+const RenewCheck = time.Minute
 
 // clockCheck is how often a machine whose clock is wrong looks at it.
 const clockCheck = time.Second
 
-// waitForClock returns once the clock is past the time at which the mesh's authorities were made.
+// WaitForClock returns once the clock is past the time at which the mesh's authorities were made.
 // A machine without a clock of its own begins in 1970: whatever it signed, and each certificate
 // that it was shown, would be worthless. An error is ctx's.
-func waitForClock(ctx context.Context, made time.Time, log *slog.Logger, note func(error)) error {
+func WaitForClock(ctx context.Context, made time.Time, log *slog.Logger, note func(error)) error {
 	if !time.Now().Before(made) {
 		return nil
 	}
@@ -47,13 +52,19 @@ func waitForClock(ctx context.Context, made time.Time, log *slog.Logger, note fu
 	return nil
 }
 
-// certificates holds this peer's own certificates. They are renewed while it runs:
+// Config says whose keys these are.
+type Config struct {
+	Machine datadir.Machine
+	Own     *datadir.Own // has the names that its certificates are for
+	Keyring *Keyring
+	Links   *link.Links // its connections to and from other peers
+	Log     *slog.Logger
+}
+
+// Certificates holds this peer's own certificates. They are renewed while it runs:
 // servers and clients take the current one for each connection.
-type certificates struct {
-	config  Config
-	record  *datadir.Record
-	keyring *liveKeyring
-	log     *slog.Logger
+type Certificates struct {
+	Config
 
 	renewing sync.Mutex // held while certificates are renewed
 	current  atomic.Pointer[map[identity.Use]*ownCertificate]
@@ -61,21 +72,25 @@ type certificates struct {
 	renewErrors atomic.Int64
 }
 
+// NewCertificates returns a holder that has none before the first [Certificates.RenewDue].
+func NewCertificates(c Config) *Certificates { return &Certificates{Config: c} }
+
 // ownCertificate is one of them, read once for all connections that show it.
 type ownCertificate struct {
 	identity.Pair
 	tls tls.Certificate
 }
 
-// renewDue issues what is missing or due, and writes the administrator's
+// RenewDue issues what is missing or due, and writes the administrator's
 // kubeconfig, which has a copy of one of them and the peer's address.
-func (c *certificates) renewDue(ctx context.Context) error {
+func (c *Certificates) RenewDue(ctx context.Context) error {
 	c.renewing.Lock()
 	defer c.renewing.Unlock()
-	keyring := c.keyring.Load()
-	all, renewed, err := c.config.keyringDir().Ensure(keyring, c.record.DescribeMachine(c.config.Addresses), time.Now())
+	keyring := c.Keyring.Load()
+	own := c.Own.Read()
+	all, renewed, err := c.Machine.Keys().Ensure(keyring, own.DescribeMachine(c.Machine.Addresses), time.Now())
 	if errors.Is(err, identity.ErrNotKept) { // the next start renews them again
-		c.log.WarnContext(ctx, "the peer goes on with certificates that it cannot write", "err", err)
+		c.Log.WarnContext(ctx, "the peer goes on with certificates that it cannot write", "err", err)
 	} else if err != nil {
 		return err
 	}
@@ -89,18 +104,18 @@ func (c *certificates) renewDue(ctx context.Context) error {
 	}
 	c.current.Store(&current)
 	if len(renewed) > 0 {
-		c.log.InfoContext(ctx, "certificates renewed", "uses", renewed)
+		c.Log.InfoContext(ctx, "certificates renewed", "uses", renewed)
 	}
-	if err := datadir.WriteKubeconfig(c.config.machine(), keyring.CAPEM(identity.Serving), "admin", all[identity.UseAdmin]); err != nil {
+	if err := datadir.WriteKubeconfig(c.Machine, keyring.CAPEM(identity.Serving), "admin", all[identity.UseAdmin]); err != nil {
 		// The peer does not need it.
-		c.log.WarnContext(ctx, "kubeconfig of the administrator was not written", "err", err)
+		c.Log.WarnContext(ctx, "kubeconfig of the administrator was not written", "err", err)
 	}
 	return nil
 }
 
 // Run renews certificates when they are due, until ctx ends.
-func (c *certificates) Run(ctx context.Context) error {
-	tick := time.NewTicker(renewCheck)
+func (c *Certificates) Run(ctx context.Context) error {
+	tick := time.NewTicker(RenewCheck)
 	defer tick.Stop()
 	for {
 		select {
@@ -111,14 +126,14 @@ func (c *certificates) Run(ctx context.Context) error {
 		if !c.isDue() {
 			continue
 		}
-		if err := c.renewDue(ctx); err != nil {
+		if err := c.RenewDue(ctx); err != nil {
 			c.renewErrors.Add(1)
-			c.log.ErrorContext(ctx, "cannot renew certificates", "err", err)
+			c.Log.ErrorContext(ctx, "cannot renew certificates", "err", err)
 		}
 	}
 }
 
-func (c *certificates) isDue() bool {
+func (c *Certificates) isDue() bool {
 	for _, own := range *c.current.Load() {
 		if identity.Due(own.tls.Leaf, time.Now()) {
 			return true
@@ -127,8 +142,8 @@ func (c *certificates) isDue() bool {
 	return false
 }
 
-// firstExpiry returns when the first of the certificates expires unless it is renewed.
-func (c *certificates) firstExpiry() (first time.Time) {
+// FirstExpiry returns when the first of the certificates expires unless it is renewed.
+func (c *Certificates) FirstExpiry() (first time.Time) {
 	for _, own := range *c.current.Load() {
 		if end := own.tls.Leaf.NotAfter; first.IsZero() || end.Before(first) {
 			first = end
@@ -137,11 +152,11 @@ func (c *certificates) firstExpiry() (first time.Time) {
 	return first
 }
 
-// listMetrics returns the metrics of upstream's kubelet that alerts watch; the time to live of
+// ListMetrics returns the metrics of upstream's kubelet that alerts watch; the time to live of
 // its server's certificate is with the node API. All certificates are renewed together, so
 // that a failure is one of server and client. That of the peer itself never has more than the
 // week at which alerts begin.
-func (c *certificates) listMetrics() []prometheus.Collector {
+func (c *Certificates) ListMetrics() []prometheus.Collector {
 	countErrors := func(name, help string) prometheus.Collector {
 		return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(c.renewErrors.Load()) })
 	}
@@ -156,30 +171,46 @@ func (c *certificates) listMetrics() []prometheus.Collector {
 	}
 }
 
-func (c *certificates) currentPair(use identity.Use) identity.Pair {
+// CurrentPair returns the certificate and the key for a use.
+func (c *Certificates) CurrentPair(use identity.Use) identity.Pair {
 	return (*c.current.Load())[use].Pair
 }
 
-// presentCertificate returns a function that returns the current certificate for use.
-func (c *certificates) presentCertificate(use identity.Use) func() (*tls.Certificate, error) {
+// PresentCertificate returns a function that returns the current certificate for use.
+func (c *Certificates) PresentCertificate(use identity.Use) func() (*tls.Certificate, error) {
 	return func() (*tls.Certificate, error) { return &(*c.current.Load())[use].tls, nil }
 }
 
-// toClients is the TLS configuration of a server of this peer whose clients
-// are others than peers.
-func (p *peer) toClients(use identity.Use) *tls.Config {
-	show := p.certs.presentCertificate(use)
-	c := p.API.serverTLS()
-	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return show() }
-	return c
+// Fingerprint returns the fingerprint by which other peers know this one.
+func (c *Certificates) Fingerprint() (string, error) {
+	leaf, err := c.CurrentPair(identity.UsePeer).Leaf()
+	if err != nil {
+		return "", fmt.Errorf("read own certificate: %w", err)
+	}
+	return peerid.Fingerprint(leaf), nil
 }
 
-// asClient is the TLS configuration by which this peer shows the certificate
-// for use to servers of the mesh. The caller adds their authorities.
-func (p *peer) asClient(use identity.Use) *tls.Config {
-	show := p.certs.presentCertificate(use)
-	return &tls.Config{
-		MinVersion:           tls.VersionTLS12,
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return show() },
+// ConfigForPeer returns the configuration of a client for another peer's API, as administrator. It needs no API server here.
+func (c *Certificates) ConfigForPeer(other identity.PeerAddress) *rest.Config {
+	admin := c.CurrentPair(identity.UseAdmin)
+	return noproxy.Bypass(&rest.Config{
+		Host: "https://" + other.Address, Timeout: 10 * time.Second,
+		TLSClientConfig: rest.TLSClientConfig{CAData: c.Keyring.Load().CAPEM(identity.Serving), CertData: admin.Chain, KeyData: admin.Key},
+	})
+}
+
+// Credentials returns the peer's certificate and its checks of others. Roots and mesh are
+// read for each connection, because certificates and members change while it runs.
+func (c *Certificates) Credentials(authorize func(link.Remote) error) link.Credentials {
+	return link.Credentials{
+		Self:        c.Own.Read().ServerID,
+		Certificate: c.PresentCertificate(identity.UsePeer),
+		Roots:       func() *x509.CertPool { return c.Keyring.Load().Pool(identity.Peers) },
+		Mesh:        c.Keyring.Mesh,
+		Authorize:   authorize,
+		Links:       c.Links,
 	}
 }
+
+// Cluster returns the mesh and the incarnation that the keys are of.
+func (c *Certificates) Cluster() identity.Cluster { return c.Keyring.Load().Cluster }

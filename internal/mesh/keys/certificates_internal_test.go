@@ -1,4 +1,4 @@
-package daemon
+package keys
 
 import (
 	"context"
@@ -24,7 +24,7 @@ func TestCertificatesAreRenewedWhileThePeerRuns(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		certs := newCertificates(t, dir)
-		first := certs.currentPair(identity.UsePeer)
+		first := certs.CurrentPair(identity.UsePeer)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- certs.Run(ctx) }()
@@ -32,9 +32,9 @@ func TestCertificatesAreRenewedWhileThePeerRuns(t *testing.T) {
 			time.Sleep(7 * 24 * time.Hour)
 			synctest.Wait()
 			for _, use := range identity.Uses() {
-				checkFresh(t, string(use), certs.currentPair(use))
+				checkFresh(t, string(use), certs.CurrentPair(use))
 			}
-			admin, err := clientcmd.BuildConfigFromFlags("", certs.config.Kubeconfig)
+			admin, err := clientcmd.BuildConfigFromFlags("", certs.Machine.Kubeconfig)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -51,27 +51,29 @@ func TestCertificatesAreRenewedWhileThePeerRuns(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if after, err := certs.currentPair(identity.UsePeer).Fingerprint(); err != nil || after != before {
+		if after, err := certs.CurrentPair(identity.UsePeer).Fingerprint(); err != nil || after != before {
 			t.Errorf("the peer has another key, by which nobody knows it: %v", err)
 		}
 	})
 }
 
 // newCertificates returns the certificates of a new peer whose files are below dir.
-func newCertificates(t *testing.T, dir string) *certificates {
+func newCertificates(t *testing.T, dir string) *Certificates {
 	t.Helper()
 	keyring, err := identity.NewKeyring(time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := DefaultConfig()
+	c := datadir.Machine{Port: 6443}
 	c.Name, c.DataDir, c.Kubeconfig = "p", filepath.Join(dir, "data"), filepath.Join(dir, "kubeconfig.yaml")
 	c.Addresses = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
-	if err := c.keyringDir().Create(keyring); err != nil {
+	if err := c.Keys().Create(keyring); err != nil {
 		t.Fatal(err)
 	}
-	certs := &certificates{config: c, record: &datadir.Record{Name: "p", ServerID: "s"}, keyring: newLiveKeyring(keyring), log: slog.New(slog.DiscardHandler)}
-	if err := certs.renewDue(t.Context()); err != nil {
+	certs := NewCertificates(Config{
+		Machine: c, Own: datadir.NewOwn(c.DataDir, &datadir.Record{Name: "p", ServerID: "s"}), Keyring: NewKeyring(keyring), Log: slog.New(slog.DiscardHandler),
+	})
+	if err := certs.RenewDue(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	return certs
@@ -84,7 +86,7 @@ func TestFailedRenewalsCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		certs := newCertificates(t, dir)
 		read := func(name string) float64 {
-			m := metricstest.Collect(t, certs.listMetrics())[name].GetMetric()
+			m := metricstest.Collect(t, certs.ListMetrics())[name].GetMetric()
 			if len(m) != 1 {
 				t.Fatalf("%s has %d series", name, len(m))
 			}
@@ -93,7 +95,7 @@ func TestFailedRenewalsCount(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- certs.Run(ctx) }()
-		if err := os.Truncate(certs.config.keyringDir().Path(identity.UsePeer), 0); err != nil {
+		if err := os.Truncate(certs.Machine.Keys().Path(identity.UsePeer), 0); err != nil {
 			t.Fatal(err)
 		}
 		const lost, ttl = "kubelet_certificate_manager_client_expiration_renew_errors", "kubelet_certificate_manager_client_ttl_seconds"
@@ -117,12 +119,12 @@ func TestAPeerWaitsForItsClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // it is the year 2000 here
 		said := make(chan error, 2)
 		note := func(err error) { said <- err }
-		if err := waitForClock(t.Context(), time.Now(), slog.New(slog.DiscardHandler), note); err != nil || len(said) > 0 {
+		if err := WaitForClock(t.Context(), time.Now(), slog.New(slog.DiscardHandler), note); err != nil || len(said) > 0 {
 			t.Errorf("a clock that is right: %v, %d notes", err, len(said))
 		}
 		made := time.Now().Add(time.Hour)
 		ended := make(chan error, 1)
-		go func() { ended <- waitForClock(t.Context(), made, slog.New(slog.DiscardHandler), note) }()
+		go func() { ended <- WaitForClock(t.Context(), made, slog.New(slog.DiscardHandler), note) }()
 		time.Sleep(59 * time.Minute)
 		synctest.Wait()
 		if err := <-said; !strings.Contains(err.Error(), "the clock says 2000-01-01 00:00:00") || len(said) > 0 {

@@ -1,29 +1,33 @@
-package daemon
+package keys
 
 import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/x509"
 	"sync"
 	"sync/atomic"
 
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver"
-	"skein.dev/skein/controllers/csr"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/link"
 )
 
-// liveKeyring has the mesh's keys as they are now: a rotation replaces them while the peer
+// Keyring has the mesh's keys as they are now: a rotation replaces them while the peer
 // runs.
-type liveKeyring struct {
+type Keyring struct {
 	atomic.Pointer[identity.Keyring]
 
-	trusted map[identity.Authority]*trust.Bundle // for the components that check certificates
+	trusted map[identity.Authority]*trust.Bundle
 
 	mu       sync.Mutex // guards the field below
 	replaced chan struct{}
 }
 
-func newLiveKeyring(k *identity.Keyring) *liveKeyring {
-	l := &liveKeyring{trusted: map[identity.Authority]*trust.Bundle{}, replaced: make(chan struct{})}
+// NewKeyring puts k in force.
+func NewKeyring(k *identity.Keyring) *Keyring {
+	l := &Keyring{trusted: map[identity.Authority]*trust.Bundle{}, replaced: make(chan struct{})}
 	for _, a := range identity.Authorities() {
 		l.trusted[a] = trust.New(k.CAPEM(a))
 	}
@@ -32,7 +36,7 @@ func newLiveKeyring(k *identity.Keyring) *liveKeyring {
 }
 
 // replaceKeyring puts k in force for all that read l.
-func (l *liveKeyring) replaceKeyring(k *identity.Keyring) {
+func (l *Keyring) replaceKeyring(k *identity.Keyring) {
 	l.Store(k)
 	for a, b := range l.trusted {
 		b.Replace(k.CAPEM(a))
@@ -44,20 +48,20 @@ func (l *liveKeyring) replaceKeyring(k *identity.Keyring) {
 }
 
 // Changed returns a channel that is closed when the keyring is replaced next.
-func (l *liveKeyring) Changed() <-chan struct{} {
+func (l *Keyring) Changed() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.replaced
 }
 
-// shareableKeyring returns what another peer or a backup may have of the keys: the next ones
+// Shareable returns what another peer or a backup may have of the keys: the next ones
 // only once view shows that their rotation has begun.
-func (l *liveKeyring) shareableKeyring(view store.View) (*identity.Keyring, error) {
+func (l *Keyring) Shareable(view store.View) (*identity.Keyring, error) {
 	k := l.Load()
 	if k.Rotation == nil {
 		return k, nil
 	}
-	r, err := readRotation(view)
+	r, err := ReadRotation(view)
 	if err != nil {
 		return nil, err
 	}
@@ -69,27 +73,46 @@ func (l *liveKeyring) shareableKeyring(view store.View) (*identity.Keyring, erro
 	return k, nil
 }
 
-// isTheftHandled reports whether all keys are being replaced after a theft: meanwhile nobody but
+// IsTheftHandled reports whether all keys are being replaced after a theft: meanwhile nobody but
 // the peers gets them.
-func isTheftHandled(view store.View) bool {
-	r, err := readRotation(view)
+func IsTheftHandled(view store.View) bool {
+	r, err := ReadRotation(view)
 	return err != nil || r != nil && r.Theft && r.Step != identity.StepDone
 }
 
-// signingAuthority returns a function that returns the authority that signs approved
-// certificate requests now.
-func (l *liveKeyring) signingAuthority(a identity.Authority) func() *csr.Authority {
-	return func() *csr.Authority {
-		ca := l.Load().Signer(a)
-		return &csr.Authority{Cert: ca.Cert, Key: ca.Key}
-	}
-}
-
-// sealingKeys returns the keys of k as the API server takes them.
-func sealingKeys(k *identity.Keyring) []apiserver.SealingKey {
+// SealingKeys returns the keys of k as the API server takes them.
+func SealingKeys(k *identity.Keyring) []apiserver.SealingKey {
 	var out []apiserver.SealingKey
 	for _, s := range k.SealingKeys() {
 		out = append(out, apiserver.SealingKey{ID: s.ID, Key: s.Key})
 	}
 	return out
+}
+
+// IsNewKey reports whether a certificate shows the key that a peer has made after a theft: only
+// peers that have the next keys can have signed it.
+func (l *Keyring) IsNewKey(c *x509.Certificate) bool {
+	r := l.Load().Rotation
+	return r != nil && r.Theft && c != nil && c.CheckSignatureFrom(r.Next.CAs[identity.Peers].Cert) == nil
+}
+
+// ListWitnessKeys returns the secrets under which entries pass through a witness. They are those of
+// one incarnation: another has other entries at the same places in its log.
+func (l *Keyring) ListWitnessKeys() (keys [][]byte) {
+	k := l.Load()
+	for _, sealing := range k.SealingKeys() {
+		mac := hmac.New(sha256.New, sealing.Key)
+		_, _ = mac.Write([]byte("skein witness " + k.Cluster.Incarnation)) // cannot fail
+		keys = append(keys, mac.Sum(nil))
+	}
+	return keys
+}
+
+// Trusted returns the authorities of a kind for a component that checks certificates. A rotation updates them.
+func (l *Keyring) Trusted(a identity.Authority) *trust.Bundle { return l.trusted[a] }
+
+// Mesh returns how peers name the mesh to each other.
+func (l *Keyring) Mesh() link.Mesh {
+	c := l.Load().Cluster
+	return link.Mesh{Cluster: c.ID, Incarnation: c.Incarnation}
 }

@@ -1,4 +1,4 @@
-package daemon
+package keys
 
 import (
 	"context"
@@ -17,21 +17,22 @@ import (
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/api/tokenkey"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/roster"
 )
 
 // advanceRotation begins the next step of the rotation when all peers have done the present
 // one. The store's leader does it; if it dies over it the next one repeats what it has
 // begun, which changes nothing twice but makes some keys once more.
-func (p *peer) advanceRotation(ctx context.Context) error {
-	view, err := p.store.Current(ctx)
+func (ro *Rotator) advanceRotation(ctx context.Context) error {
+	view, err := ro.Store.Current(ctx)
 	if err != nil {
 		return fmt.Errorf("read the rotation: %w", err)
 	}
-	r, err := readRotation(view)
+	r, err := ReadRotation(view)
 	if err != nil || r == nil {
 		return err
 	}
-	followers, err := p.listFollowers(ctx, view, r)
+	followers, err := ro.listFollowers(ctx, view, r)
 	if err != nil {
 		return err
 	}
@@ -39,42 +40,22 @@ func (p *peer) advanceRotation(ctx context.Context) error {
 	if next.Step == r.Step {
 		return nil
 	}
-	if err := p.prepareStep(ctx, &next); err != nil {
+	if err := ro.prepareStep(ctx, &next); err != nil {
 		return fmt.Errorf("before step %s: %w", next.Step, err)
 	}
-	_, err = p.writeRotation(ctx, view, &next)
+	_, err = ro.writeRotation(ctx, view, &next)
 	return err
-}
-
-// writeRotation replaces the record of the rotation if it is still as in view, with further
-// changes in the same transaction.
-func (p *peer) writeRotation(ctx context.Context, view store.View, r *identity.RotationRecord, more ...store.Op) (held bool, err error) {
-	raw, err := json.Marshal(r)
-	if err != nil {
-		return false, fmt.Errorf("encode the rotation: %w", err)
-	}
-	unchanged := store.Compare{Key: rotationRecordKey}
-	if e := view.Get(rotationRecordKey); e != nil {
-		unchanged.ModRevision = e.ModRevision
-	}
-	res, err := p.store.Propose(ctx, store.Txn{
-		Compare: []store.Compare{unchanged}, Ops: append([]store.Op{{Key: rotationRecordKey, Value: raw}}, more...),
-	})
-	if err != nil {
-		return false, fmt.Errorf("write down the rotation: %w", err)
-	}
-	return res.Succeeded, nil
 }
 
 // listFollowers returns how far the peers on record are. Only those count as absent that this
 // peer has found to be: of one that it has not looked at yet it knows nothing.
-func (p *peer) listFollowers(ctx context.Context, view store.View, r *identity.RotationRecord) ([]identity.Follower, error) {
-	all, err := p.peers.List(ctx, metav1.ListOptions{})
+func (ro *Rotator) listFollowers(ctx context.Context, view store.View, r *identity.RotationRecord) ([]identity.Follower, error) {
+	all, err := ro.Peers.List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("list peers: %w", err)
 	}
 	absent := map[member.Name]bool{}
-	for _, m := range p.pool.Peers() { // a worker stops for a moment when the authorities change
+	for _, m := range ro.View.Peers() { // a worker stops for a moment when the authorities change
 		absent[m.Name] = m.State == member.Dead || m.State == member.Left || m.State == member.Stopped && !m.Worker
 	}
 	var out []identity.Follower
@@ -87,40 +68,31 @@ func (p *peer) listFollowers(ctx context.Context, view store.View, r *identity.R
 }
 
 // prepareStep does for the whole mesh what must be done before a step begins.
-func (p *peer) prepareStep(ctx context.Context, r *identity.RotationRecord) error {
+func (ro *Rotator) prepareStep(ctx context.Context, r *identity.RotationRecord) error {
 	switch r.Step {
 	case identity.StepSign:
 		if r.Theft { // pods get tokens of the new key while the old one still checks
-			if err := p.dropWitness(ctx); err != nil {
+			if err := ro.DropWitness(ctx); err != nil {
 				return err
 			}
-			return p.rotateTokenKey(ctx, r.Started)
+			return ro.rotateTokenKey(ctx, r.Started)
 		}
 	case identity.StepServe: // tokens name the authority of API servers, which changes now
-		_, err := p.store.Propose(ctx, store.Txn{Ops: listDeletes(p.store.Local(), joinTokenKeys)})
+		_, err := ro.Store.Propose(ctx, store.Txn{Ops: ListDeletes(ro.Store.Local(), roster.JoinTokenKeys)})
 		return err
 	case identity.StepDone:
 		if r.Theft {
-			return p.replaceStoredKeys(ctx, r.Started)
+			return ro.replaceStoredKeys(ctx, r.Started)
 		}
 	case identity.StepTrust:
 	}
 	return nil
 }
 
-// listDeletes returns what deletes all keys with a prefix.
-func listDeletes(view store.View, prefix string) []store.Op {
-	var out []store.Op
-	for e := range view.Ascend(prefix, prefix) {
-		out = append(out, store.Op{Key: e.Key, Delete: true})
-	}
-	return out
-}
-
 // requestKeys sends a request to one of the API's paths for keys, and decodes the list that
 // it returns.
-func (p *peer) requestKeys(ctx context.Context, verb, path, id string, list any) error {
-	req := p.client.Discovery().RESTClient().Verb(verb).AbsPath(path)
+func (ro *Rotator) requestKeys(ctx context.Context, verb, path, id string, list any) error {
+	req := ro.Client.Discovery().RESTClient().Verb(verb).AbsPath(path)
 	if id != "" {
 		req = req.Param("id", id)
 	}
@@ -136,47 +108,47 @@ func (p *peer) requestKeys(ctx context.Context, verb, path, id string, list any)
 
 // rotateTokenKey has new tokens of service accounts signed with a key that was made after the
 // rotation has begun.
-func (p *peer) rotateTokenKey(ctx context.Context, begun time.Time) error {
+func (ro *Rotator) rotateTokenKey(ctx context.Context, begun time.Time) error {
 	var keys tokenkey.List
-	if err := p.requestKeys(ctx, "GET", tokenkey.Path, "", &keys); err != nil {
+	if err := ro.requestKeys(ctx, "GET", tokenkey.Path, "", &keys); err != nil {
 		return err
 	}
 	if made := keys.Keys[0].Created; made != nil && made.After(begun) {
 		return nil
 	}
-	return p.requestKeys(ctx, "POST", tokenkey.Path, "", &keys)
+	return ro.requestKeys(ctx, "POST", tokenkey.Path, "", &keys)
 }
 
 // replaceStoredKeys seals all Secrets with a new key, and drops the old keys of service account
 // tokens. Tokens in Secrets, which nobody renews, are made anew.
-func (p *peer) replaceStoredKeys(ctx context.Context, begun time.Time) error {
+func (ro *Rotator) replaceStoredKeys(ctx context.Context, begun time.Time) error {
 	var seals sealkey.List
-	if err := p.requestKeys(ctx, "GET", sealkey.Path, "", &seals); err != nil {
+	if err := ro.requestKeys(ctx, "GET", sealkey.Path, "", &seals); err != nil {
 		return err
 	}
 	verb := "POST"
 	if made := seals.Keys[0].Created; made != nil && made.After(begun) {
 		verb = "PUT" // it was cut off while it sealed
 	}
-	if err := p.requestKeys(ctx, verb, sealkey.Path, "", &seals); err != nil {
+	if err := ro.requestKeys(ctx, verb, sealkey.Path, "", &seals); err != nil {
 		return err
 	}
 	var signs, left tokenkey.List
-	if err := p.requestKeys(ctx, "GET", tokenkey.Path, "", &signs); err != nil {
+	if err := ro.requestKeys(ctx, "GET", tokenkey.Path, "", &signs); err != nil {
 		return err
 	}
 	for _, k := range signs.Keys[1:] {
-		if err := p.requestKeys(ctx, "DELETE", tokenkey.Path, k.ID, &left); err != nil {
+		if err := ro.requestKeys(ctx, "DELETE", tokenkey.Path, k.ID, &left); err != nil {
 			return err
 		}
 	}
-	return p.renewTokenSecrets(ctx)
+	return ro.renewTokenSecrets(ctx)
 }
 
 // renewTokenSecrets takes the tokens out of the Secrets that hold one; the controller of
 // service account tokens makes new ones.
-func (p *peer) renewTokenSecrets(ctx context.Context) error {
-	all, err := p.client.CoreV1().Secrets(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: "type=" + string(corev1.SecretTypeServiceAccountToken)})
+func (ro *Rotator) renewTokenSecrets(ctx context.Context) error {
+	all, err := ro.Client.CoreV1().Secrets(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: "type=" + string(corev1.SecretTypeServiceAccountToken)})
 	if err != nil {
 		return fmt.Errorf("list tokens in secrets: %w", err)
 	}
@@ -185,7 +157,7 @@ func (p *peer) renewTokenSecrets(ctx context.Context) error {
 		return fmt.Errorf("encode change of secrets: %w", err)
 	}
 	for _, s := range all.Items {
-		_, err := p.client.CoreV1().Secrets(s.Namespace).Patch(ctx, s.Name, types.MergePatchType, without, metav1.PatchOptions{})
+		_, err := ro.Client.CoreV1().Secrets(s.Namespace).Patch(ctx, s.Name, types.MergePatchType, without, metav1.PatchOptions{})
 		if err != nil && !apierrors.IsNotFound(err) {
 			return fmt.Errorf("renew the token in secret %s/%s: %w", s.Namespace, s.Name, err)
 		}

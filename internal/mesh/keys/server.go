@@ -1,4 +1,4 @@
-package daemon
+package keys
 
 import (
 	"context"
@@ -18,33 +18,33 @@ import (
 	"skein.dev/skein/api/rotation"
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/roster"
+	"skein.dev/skein/internal/mesh/wire"
 )
 
-// rotationServer serves rotation.Path, behind authorization.
-type rotationServer struct{ *peer }
-
-func (s rotationServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// ServeHTTP serves rotation.Path, behind authorization.
+func (ro *Rotator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var err error
 	switch r.Method {
 	case http.MethodGet:
 	case http.MethodPost:
 		var theft bool
-		if theft, err = readQueryFlag(r, "theft"); err == nil {
-			err = s.startRotation(r.Context(), theft)
+		if theft, err = wire.ReadQueryFlag(r, "theft"); err == nil {
+			err = ro.startRotation(r.Context(), theft)
 		}
 	case http.MethodPut:
-		err = s.finishRotation(r.Context())
+		err = ro.finishRotation(r.Context())
 	default:
-		err = &refusal{code: http.StatusMethodNotAllowed, message: "only GET, POST and PUT are known"}
+		err = &wire.Refusal{Code: http.StatusMethodNotAllowed, Message: "only GET, POST and PUT are known"}
 	}
 	var reply *rotation.Status
 	if err == nil {
-		reply, err = s.describeKeys(r.Context())
+		reply, err = ro.describeKeys(r.Context())
 	}
 	if err != nil {
-		no := &refusal{code: http.StatusServiceUnavailable, message: err.Error()}
+		no := &wire.Refusal{Code: http.StatusServiceUnavailable, Message: err.Error()}
 		errors.As(err, &no)
-		http.Error(w, no.message, no.code)
+		http.Error(w, no.Message, no.Code)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -53,21 +53,21 @@ func (s rotationServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // startRotation makes the next keys and writes down the first step, which all peers follow.
 // While a rotation is under way it does nothing: that goes on by itself.
-func (p *peer) startRotation(ctx context.Context, theft bool) error {
-	p.rotating.Lock()
-	defer p.rotating.Unlock()
-	view, err := p.store.Current(ctx)
+func (ro *Rotator) startRotation(ctx context.Context, theft bool) error {
+	ro.Fetcher.rotating.Lock()
+	defer ro.Fetcher.rotating.Unlock()
+	view, err := ro.Store.Current(ctx)
 	if err != nil {
 		return err
 	}
-	last, err := readRotation(view)
+	last, err := ReadRotation(view)
 	if err != nil {
 		return err
 	}
-	k := p.keyring.Load()
-	if last != nil && last.Step != identity.StepDone && !p.haveKeysVanished(view, last) {
+	k := ro.keyring().Load()
+	if last != nil && last.Step != identity.StepDone && !ro.haveKeysVanished(view, last) {
 		if theft && !last.Theft {
-			return &refusal{code: http.StatusConflict, message: "a rotation is under way whose new keys may be stolen, too: finish it first (`skein ca rotate --finish`)"}
+			return &wire.Refusal{Code: http.StatusConflict, Message: "a rotation is under way whose new keys may be stolen, too: finish it first (`skein ca rotate --finish`)"}
 		}
 		return nil
 	}
@@ -76,11 +76,11 @@ func (p *peer) startRotation(ctx context.Context, theft bool) error {
 	}
 	r := &identity.RotationRecord{Step: identity.StepTrust, Theft: theft, Generation: k.Generation + 1, Started: time.Now().UTC().Truncate(time.Second)}
 	r.Since, r.Until = r.Started, r.Started.Add(identity.GivenUpAfter)
-	changes := listDeletes(view, rotationPeerKeys)
+	changes := ListDeletes(view, RotationPeerKeys)
 	if theft {
 		r.Until = r.Started
-		changes = append(changes, listDeletes(view, joinTokenKeys)...) // from now on nobody joins by a stolen one
-		if r.Peers, err = p.listKeyHolders(ctx); err != nil {
+		changes = append(changes, ListDeletes(view, roster.JoinTokenKeys)...) // from now on nobody joins by a stolen one
+		if r.Peers, err = ro.listKeyHolders(ctx); err != nil {
 			return err
 		}
 	}
@@ -90,25 +90,25 @@ func (p *peer) startRotation(ctx context.Context, theft bool) error {
 	}
 	r.Keys = next.ID()
 	// On disk first: once the step is written down, the others ask for the keys.
-	if k, err = p.keyringDir().Rotate(k, identity.Rotation{Step: identity.StepTrust, Theft: theft, Next: next}); err != nil {
+	if k, err = ro.Fetcher.certs.Machine.Keys().Rotate(k, identity.Rotation{Step: identity.StepTrust, Theft: theft, Next: next}); err != nil {
 		return err
 	}
-	p.keyring.replaceKeyring(k)
-	held, err := p.writeRotation(ctx, view, r, changes...)
+	ro.keyring().replaceKeyring(k)
+	held, err := ro.writeRotation(ctx, view, r, changes...)
 	if err == nil && !held {
-		err = &refusal{code: http.StatusConflict, message: "another rotation has begun at the same time"}
+		err = &wire.Refusal{Code: http.StatusConflict, Message: "another rotation has begun at the same time"}
 	}
 	return err
 }
 
 // haveKeysVanished reports whether no peer that runs has the keys of a rotation at its first
 // step: the one that made them was lost or has left at once. Nothing is signed by them yet.
-func (p *peer) haveKeysVanished(view store.View, r *identity.RotationRecord) bool {
-	k := p.keyring.Load()
+func (ro *Rotator) haveKeysVanished(view store.View, r *identity.RotationRecord) bool {
+	k := ro.keyring().Load()
 	if r.Step != identity.StepTrust || k.Rotation != nil && k.Rotation.Next.ID() == r.Keys {
 		return false
 	}
-	return !hasKeyHolder(p.pool.Peers(), view, r)
+	return !hasKeyHolder(ro.View.Peers(), view, r)
 }
 
 // hasKeyHolder reports whether one of peers has the keys of a rotation and can still hand them on.
@@ -120,13 +120,13 @@ func hasKeyHolder(peers []member.Peer, view store.View, r *identity.RotationReco
 
 // listKeyHolders returns the peers that get the keys that are made after a theft. It fails if
 // one does not answer: its old key would stay good until it comes back, for the thief as well.
-func (p *peer) listKeyHolders(ctx context.Context) ([]identity.PeerAddress, error) {
-	all, err := p.peers.List(ctx, metav1.ListOptions{})
+func (ro *Rotator) listKeyHolders(ctx context.Context) ([]identity.PeerAddress, error) {
+	all, err := ro.Peers.List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("list peers: %w", err)
 	}
-	alive := map[string]bool{string(p.record.Name): true}
-	for _, m := range p.pool.Peers() {
+	alive := map[string]bool{string(ro.Self): true}
+	for _, m := range ro.View.Peers() {
 		alive[string(m.Name)] = alive[string(m.Name)] || m.State == member.Alive
 	}
 	var holders []identity.PeerAddress
@@ -135,13 +135,13 @@ func (p *peer) listKeyHolders(ctx context.Context) ([]identity.PeerAddress, erro
 		if one.Spec.Class == v1alpha1.Worker {
 			continue // it gets none
 		}
-		holders = append(holders, addressOf(one))
+		holders = append(holders, roster.AddressOf(one))
 		if !alive[one.Name] {
 			silent = append(silent, one.Name)
 		}
 	}
 	if len(silent) > 0 {
-		return nil, &refusal{code: http.StatusConflict, message: fmt.Sprintf(
+		return nil, &wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf(
 			"%s: no answer, and an old key that is left would let the thief in: start the machine, or take it out (`skein remove %s`); it can join anew later",
 			strings.Join(silent, ", "), silent[0])}
 	}
@@ -149,32 +149,32 @@ func (p *peer) listKeyHolders(ctx context.Context) ([]identity.PeerAddress, erro
 }
 
 // finishRotation has the old authorities given up now.
-func (p *peer) finishRotation(ctx context.Context) error {
+func (ro *Rotator) finishRotation(ctx context.Context) error {
 	for {
-		view, err := p.store.Current(ctx)
+		view, err := ro.Store.Current(ctx)
 		if err != nil {
 			return err
 		}
-		r, err := readRotation(view)
+		r, err := ReadRotation(view)
 		if err != nil {
 			return err
 		}
 		if r == nil || r.Step == identity.StepDone {
-			return &refusal{code: http.StatusConflict, message: "no rotation is under way"}
+			return &wire.Refusal{Code: http.StatusConflict, Message: "no rotation is under way"}
 		}
 		now := time.Now().UTC().Truncate(time.Second)
 		if !now.Before(r.Until) {
 			return nil
 		}
 		r.Until = now
-		if held, err := p.writeRotation(ctx, view, r); err != nil || held {
+		if held, err := ro.writeRotation(ctx, view, r); err != nil || held {
 			return err
 		}
 	}
 }
 
-// summarizeRotation adds to out what is on record of a rotation.
-func summarizeRotation(r *identity.RotationRecord, out *rotation.Status) {
+// SummarizeRotation adds to out what is on record of a rotation.
+func SummarizeRotation(r *identity.RotationRecord, out *rotation.Status) {
 	out.Step, out.Theft, out.Started, out.Since = string(r.Step), r.Theft, r.Started, r.Since
 	if r.Step == identity.StepTrust || r.Step == identity.StepSign {
 		out.Until = r.Until
@@ -182,9 +182,9 @@ func summarizeRotation(r *identity.RotationRecord, out *rotation.Status) {
 }
 
 // describeKeys returns the authorities, this peer's certificates and the last rotation.
-func (p *peer) describeKeys(ctx context.Context) (*rotation.Status, error) {
-	k, view := p.keyring.Load(), p.store.Local()
-	out := &rotation.Status{Generation: k.Generation, Answered: string(p.record.Name)}
+func (ro *Rotator) describeKeys(ctx context.Context) (*rotation.Status, error) {
+	k, view := ro.keyring().Load(), ro.Store.Local()
+	out := &rotation.Status{Generation: k.Generation, Answered: string(ro.Self)}
 	for _, a := range identity.Authorities() {
 		for _, ca := range k.Trusted(a) {
 			out.Authorities = append(out.Authorities, rotation.Authority{
@@ -193,18 +193,18 @@ func (p *peer) describeKeys(ctx context.Context) (*rotation.Status, error) {
 		}
 	}
 	for _, use := range identity.Uses() {
-		leaf, err := p.certs.currentPair(use).Leaf()
+		leaf, err := ro.Fetcher.certs.CurrentPair(use).Leaf()
 		if err != nil {
 			return nil, err
 		}
 		out.Certificates = append(out.Certificates, rotation.Certificate{Use: string(use), Expires: leaf.NotAfter})
 	}
-	r, err := readRotation(view)
+	r, err := ReadRotation(view)
 	if err != nil || r == nil {
 		return out, err
 	}
-	summarizeRotation(r, out)
-	followers, err := p.listFollowers(ctx, view, r)
+	SummarizeRotation(r, out)
+	followers, err := ro.listFollowers(ctx, view, r)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,9 @@
-package daemon
+package keys
 
 import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"skein.dev/skein/api/member"
@@ -19,5 +22,13 @@ func TestAPeerThatHasLeftHoldsNoKeysOfARotation(t *testing.T) {
 		if got := hasKeyHolder(peers, s.Local(), r); got != want {
 			t.Errorf("the peer that made the keys is %s: got %t, want %t", state, got, want)
 		}
+	}
+}
+
+func TestAFlagThatCannotBeReadStartsNoRotation(t *testing.T) {
+	w := httptest.NewRecorder()
+	(&Rotator{}).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/?theft=yes", nil))
+	if w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), "theft") {
+		t.Errorf("got %d %s", w.Code, w.Body)
 	}
 }

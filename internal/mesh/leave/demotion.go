@@ -1,4 +1,4 @@
-package daemon
+package leave
 
 import (
 	"context"
@@ -12,13 +12,23 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/localdisk"
 )
 
-// checkDemotion returns why a full peer must stay one: the cluster would lose its state, its
-// quorum or volumes. Else it returns the other full peers, to ask them for help.
-func checkDemotion(ctx context.Context, c Config) (*leaving, error) {
-	if c.APIOnly() {
+// Helpers are the other full peers of one that is demoted.
+type Helpers struct{ others *leaving }
+
+// Ask does a step through one of them after another, until one can. The step must be repeatable.
+func (h *Helpers) Ask(ctx context.Context, step func(context.Context, kubernetes.Interface) error) error {
+	return h.others.tryHelpers(ctx, func(ctx context.Context) error { return step(ctx, h.others.client) })
+}
+
+// CheckDemotion returns why a full peer must stay one: the cluster would lose its state, its
+// quorum or volumes. Else it returns the other full peers, to ask them for help. onDisk
+// describes the volumes in the machine's directories, "" if it has none.
+func CheckDemotion(ctx context.Context, c datadir.Machine, onDisk string) (*Helpers, error) {
+	if c.APIOnly {
 		return nil, fmt.Errorf("%s runs no pods, and a worker does nothing else", c.Name)
 	}
 	around, err := LookAround(ctx, c)
@@ -40,7 +50,7 @@ func checkDemotion(ctx context.Context, c Config) (*leaving, error) {
 	if err != nil {
 		return nil, err
 	}
-	return others, others.tryHelpers(ctx, func(ctx context.Context) error { return checkNoVolumes(ctx, c, others.client) })
+	return &Helpers{others}, others.tryHelpers(ctx, func(ctx context.Context) error { return checkNoVolumes(ctx, others.client, c.Name, onDisk) })
 }
 
 func refuseLastFull(name string) error {
@@ -75,14 +85,14 @@ func judgeDemotion(m *status.Mesh, name string) error {
 }
 
 // checkNoVolumes refuses a peer with volumes on its disk: a worker has no driver for them.
-func checkNoVolumes(ctx context.Context, c Config, client kubernetes.Interface) error {
+func checkNoVolumes(ctx context.Context, client kubernetes.Interface, node, onDisk string) error {
 	all, err := client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list volumes: %w", err)
 	}
 	var names []string
 	for _, pv := range all.Items {
-		here := volume.CheckNodeAffinity(&pv, map[string]string{localdisk.TopologyKey: c.Name}) == nil
+		here := volume.CheckNodeAffinity(&pv, map[string]string{localdisk.TopologyKey: node}) == nil
 		switch claim := pv.Spec.ClaimRef; {
 		case pv.Spec.CSI == nil || pv.Spec.CSI.Driver != localdisk.DriverName || !here:
 		case claim != nil:
@@ -91,14 +101,14 @@ func checkNoVolumes(ctx context.Context, c Config, client kubernetes.Interface) 
 			names = append(names, pv.Name)
 		}
 	}
-	if n := CountVolumes(c); n > 0 && len(names) == 0 {
-		names = append(names, fmt.Sprintf("%d in %s", n, c.volumesPath()))
+	if onDisk != "" && len(names) == 0 {
+		names = append(names, onDisk)
 	}
 	if len(names) == 0 {
 		return nil
 	}
 	return hint.Add(
-		fmt.Errorf("%s has volumes on its disk, which a worker cannot have: %s", c.Name, strings.Join(names, ", ")),
+		fmt.Errorf("%s has volumes on its disk, which a worker cannot have: %s", node, strings.Join(names, ", ")),
 		"copy what is in them, and delete the claims and then their PersistentVolumes",
 	)
 }

@@ -1,4 +1,4 @@
-package daemon
+package leave
 
 import (
 	"cmp"
@@ -12,11 +12,10 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/client-go/kubernetes"
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/mesh/roster"
 )
 
 const (
@@ -25,16 +24,6 @@ const (
 	// evictPause is before an eviction that was refused is asked for again.
 	evictPause = time.Second
 )
-
-// listPods returns the pods bound to a node.
-func listPods(ctx context.Context, client kubernetes.Interface, node string) ([]corev1.Pod, error) {
-	there := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String()}
-	pods, err := client.CoreV1().Pods(corev1.NamespaceAll).List(ctx, there)
-	if err != nil {
-		return nil, fmt.Errorf("list pods of %s: %w", node, err)
-	}
-	return pods.Items, nil
-}
 
 // staysToTheEnd reports whether a pod goes with its node and not before: a
 // DaemonSet would make it anew at once, and a static pod is the node's own.
@@ -59,7 +48,7 @@ func isLostWithNode(pod *corev1.Pod) bool {
 func (l *leaving) drainNode(ctx context.Context) error {
 	told := map[string]string{}
 	for {
-		pods, err := listPods(ctx, l.client, l.name)
+		pods, err := roster.ListPods(ctx, l.client, l.name)
 		if err != nil {
 			return err
 		}

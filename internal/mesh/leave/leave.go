@@ -1,4 +1,4 @@
-package daemon
+package leave
 
 import (
 	"context"
@@ -15,10 +15,10 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
-	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/sleep"
-	"skein.dev/skein/gossip"
+	"skein.dev/skein/api/status"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/roster"
 )
 
 // CanLeave returns nil if the mesh could let this peer go now, else why not.
@@ -44,19 +44,16 @@ func (s *Surroundings) CanLeave() error {
 	return checkNoUpgrade(s.There)
 }
 
-// Leave takes the peer out of the mesh: its pods are ended and run elsewhere, its
+// Leave takes a full peer out of the mesh: its pods are ended and run elsewhere, its
 // vote is given up, its objects are deleted. All that goes through the other peers,
 // because this one loses its voice on the way. Unless force is set a
 // PodDisruptionBudget may hold it up until ctx ends. say tells each step. The peer
 // still runs when Leave returns; stopping it is the caller's. Of one that did not run
 // the containers must have ended before. If the process ends in the middle, the
 // peer's daemon undoes what was done.
-func (s *Surroundings) Leave(ctx context.Context, c Config, force bool, say func(string)) error {
+func (s *Surroundings) Leave(ctx context.Context, c datadir.Machine, force bool, say func(string)) error {
 	if err := s.CanLeave(); err != nil {
 		return err
-	}
-	if c.worker {
-		return leaveAsWorker(ctx, c, force, say)
 	}
 	l, err := newLeaving(s.helpers, s.Name, s.Here != nil)
 	if err != nil {
@@ -92,7 +89,7 @@ type leaving struct {
 	helpers       []*rest.Config // of the other peers: each step can go through any of them
 	helpersAsked  int            // how many of them were asked so far
 	client        kubernetes.Interface
-	peers         peerClient
+	peers         roster.Client
 	name          string
 	kubeletRuns   bool // its kubelet can end its pods in order
 	ignoreBudgets bool // PodDisruptionBudgets are not asked
@@ -125,7 +122,7 @@ func (l *leaving) askNext() error {
 	if l.client, err = kubernetes.NewForConfig(cfg); err != nil {
 		return fmt.Errorf("make client: %w", err)
 	}
-	l.peers, err = newPeerClient(cfg)
+	l.peers, err = roster.NewClient(cfg)
 	return err
 }
 
@@ -308,7 +305,7 @@ func (l *leaving) deleteNode(ctx context.Context) error {
 // they have ended, and others take their places at once. The Node has gone before, or
 // a DaemonSet would make them anew.
 func (l *leaving) deletePods(ctx context.Context) error {
-	pods, err := listPods(ctx, l.client, l.name)
+	pods, err := roster.ListPods(ctx, l.client, l.name)
 	if err != nil {
 		return err
 	}
@@ -379,7 +376,7 @@ func (l *leaving) waitNoVote(ctx context.Context) error {
 }
 
 func raftKind(ctx context.Context, client kubernetes.Interface, name string) (string, error) {
-	m, err := meshStatus(ctx, client)
+	m, err := roster.MeshStatus(ctx, client)
 	if err != nil {
 		return "unknown", err
 	}
@@ -391,41 +388,27 @@ func raftKind(ctx context.Context, client kubernetes.Interface, name string) (st
 	return "none", nil
 }
 
-// sayGoodbye tells the others why this daemon stops, so that they do not take it for
-// dead. Only the first of its runs to end does so.
-func (p *peer) sayGoodbye(ctx context.Context) error {
-	<-ctx.Done()
-	var err error
-	p.goodbyeOnce.Do(func() {
-		what := gossip.Restarting
-		if p.membership.isLeaving() {
-			what = gossip.Leaving
-		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		err = p.pool.Announce(ctx, what)
-	})
-	return err
+// checkNoUpgrade refuses to take a machine out of a mesh in which a peer restarts for an upgrade.
+func checkNoUpgrade(m *status.Mesh) error {
+	if m.Upgrading == "" {
+		return nil
+	}
+	return hint.Add(fmt.Errorf("the mesh is being upgraded: %s tries a new program", m.Upgrading),
+		"say this again when `skein upgrade` has ended; if that peer is lost, its turn ends within some minutes")
 }
 
-// isLeaving reports whether this peer goes for good: its record says so, or is no
-// longer there. A record that it has not met yet says nothing: others would
-// evict the pods of a machine that is well.
-func (m *membership) isLeaving() bool {
-	for _, p := range m.listPeers() {
-		if p.Spec.ServerID == string(m.store.ServerID()) {
-			return p.Spec.Leaving
+// waitNoUpgrade waits until no peer restarts for an upgrade. One may have begun while pods were ended.
+func waitNoUpgrade(ctx context.Context, client kubernetes.Interface, say func(string)) error {
+	for first := true; ; first = false {
+		m, err := roster.MeshStatus(ctx, client)
+		if err != nil || m.Upgrading == "" {
+			return err
+		}
+		if first {
+			say("waiting for " + m.Upgrading + ", which restarts for an upgrade")
+		}
+		if sleep.For(ctx, helpPause) != nil {
+			return checkNoUpgrade(m)
 		}
 	}
-	return m.wasRecorded.Load()
-}
-
-// findPeer returns the record of a peer, or nil.
-func (m *membership) findPeer(name string) *v1alpha1.Peer {
-	for _, p := range m.listPeers() {
-		if p.Name == name {
-			return p
-		}
-	}
-	return nil
 }

@@ -1,4 +1,4 @@
-package daemon
+package leave
 
 import (
 	"context"
@@ -20,6 +20,8 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/rest"
 	clienttesting "k8s.io/client-go/testing"
+
+	"skein.dev/skein/internal/mesh/roster"
 )
 
 func podOf(name string, owner *metav1.OwnerReference, finalizers ...string) *corev1.Pod {
@@ -179,7 +181,7 @@ func TestANodeThatIsRegisteredAgainDuringTheLeaveDoesNotStay(t *testing.T) {
 		w.WriteHeader(http.StatusNoContent)
 	}))
 	defer server.Close()
-	peers, err := newPeerClient(&rest.Config{Host: server.URL})
+	peers, err := roster.NewClient(&rest.Config{Host: server.URL})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package daemon
+package leave
 
 import (
 	"context"
@@ -10,19 +10,14 @@ import (
 	"path/filepath"
 	"time"
 
-	"k8s.io/client-go/rest"
-
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/internal/host/datadir"
 )
 
-// leaveCheck is how often the daemon looks for a leave that was cut off.
-const leaveCheck = 3 * time.Second
-
 // leaveRecord says what a leave has changed in the mesh. Each part is written down
 // before the change: however the process ends that makes them, the daemon finds out
-// what to undo, or to complete (see followLeave).
+// what to undo, or to complete (see FollowLeave).
 type leaveRecord struct {
 	Cordoned bool `json:"cordoned,omitempty"` // the Node was schedulable before
 	Resigned bool `json:"resigned,omitempty"` // the Peer was marked as leaving
@@ -95,73 +90,11 @@ func waitForLeaveLock(ctx context.Context, stateDir string) (release func(), err
 	}
 }
 
-// followLeave ends a `skein leave` that was cut off, by a signal, a power cut or the
-// loss of all other peers: it makes the peer what it was before, or deletes the rest
-// of its objects if some are gone already. It tries until that is done, also after
-// the next start of the daemon.
-func (p *peer) followLeave(ctx context.Context) error {
-	for warned := false; sleep.For(ctx, leaveCheck) == nil; {
-		err := p.endLeave(ctx)
-		if err != nil && !warned {
-			p.log.WarnContext(ctx, "a leave that was cut off is not undone yet, trying again", "err", err)
-		}
-		warned = err != nil
+// HasLeftByItself reports whether `skein leave` has taken the peer in dataDir out, or is at its last step.
+func HasLeftByItself(dataDir string) bool {
+	if r, err := readLeaveRecord(dataDir); err == nil && r != nil && r.Final { // first: it goes after the farewell is written
+		return true
 	}
-	return nil
-}
-
-func (p *peer) endLeave(ctx context.Context) error {
-	if r, err := readLeaveRecord(p.DataDir); r == nil {
-		return err
-	}
-	release, err := datadir.Lock(p.StateDir)
-	if errors.Is(err, datadir.ErrLocked) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer release()
-	r, err := readLeaveRecord(p.DataDir) // as the other process has left it
-	if r == nil {
-		return err
-	}
-	l, err := newLeaving(p.helperConfigs(), string(p.record.Name), true)
-	if err != nil {
-		return err
-	}
-	l.progress, l.keep = *r, keepIn(p.DataDir)
-	ctx, cancel := context.WithTimeout(ctx, undoWithin)
-	defer cancel()
-	if r.Final {
-		if err := l.retryUntilDone(ctx, func(ctx context.Context) error {
-			m, err := meshStatus(ctx, l.client)
-			if err != nil || isReplaced(m, p.record.Name, p.record.ServerID, p.record.Next) {
-				return err // the objects of that name are another machine's by now
-			}
-			return l.complete(ctx)
-		}); err != nil {
-			return err
-		}
-		if err := datadir.WriteFarewell(p.DataDir, &datadir.Farewell{Since: time.Now()}); err != nil {
-			return err
-		}
-	} else if err := l.undo(ctx); err != nil {
-		return err
-	}
-	p.log.InfoContext(ctx, "a leave that was cut off has been ended", "left", r.Final)
-	return removeLeaveRecord(p.DataDir)
-}
-
-// helperConfigs returns how to speak to each other peer, and in the end to this one,
-// which cannot write once it has no part in raft.
-func (p *peer) helperConfigs() []*rest.Config {
-	p.recordMu.Lock()
-	others := p.record.Seeds
-	p.recordMu.Unlock()
-	var out []*rest.Config
-	for _, other := range others {
-		out = append(out, p.configForPeer(other))
-	}
-	return append(out, p.api.ClientConfig(selfUser))
+	f, err := datadir.ReadFarewell(dataDir)
+	return err == nil && f != nil && !f.Removed
 }

@@ -1,4 +1,4 @@
-package daemon
+package leave
 
 import (
 	"context"
@@ -10,10 +10,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/mesh/v1alpha1"
-	"skein.dev/skein/api/sleep"
 )
 
 // removalAnnotation is on a Peer while another machine takes it out of the mesh. Its value
@@ -79,43 +77,4 @@ func (r removals) findCutOff(peers []*v1alpha1.Peer, now time.Time) map[string]l
 		}
 	}
 	return out
-}
-
-// followRemovals ends a `skein remove` that was cut off, by a signal or the end of the
-// machine on which it ran: the peer is again what it was, or the rest of its objects goes
-// if there was no way back. All peers look, so that none begins anew when the store has
-// another leader, which does it.
-func (p *peer) followRemovals(ctx context.Context) error {
-	seen := removals{}
-	for sleep.For(ctx, leaveCheck) == nil {
-		cutOff := seen.findCutOff(p.membership.listPeers(), time.Now())
-		if p.store.Status().Leader != p.store.ServerID() {
-			continue
-		}
-		for name, progress := range cutOff {
-			if err := p.endRemoval(ctx, name, progress); err != nil {
-				p.log.WarnContext(ctx, "a removal that was cut off is not ended yet, trying again", "peer", name, "err", err)
-			}
-		}
-	}
-	return nil
-}
-
-func (p *peer) endRemoval(ctx context.Context, name string, progress leaveRecord) error {
-	l, err := newLeaving([]*rest.Config{p.api.ClientConfig(selfUser)}, name, false)
-	if err != nil {
-		return err
-	}
-	l.progress, l.keep = progress, l.keepOnPeer
-	ctx, cancel := context.WithTimeout(ctx, undoWithin)
-	defer cancel()
-	end := l.undo
-	if progress.Final {
-		end = func(ctx context.Context) error { return l.retryUntilDone(ctx, l.complete) }
-	}
-	if err := end(ctx); err != nil {
-		return err
-	}
-	p.log.InfoContext(ctx, "a removal that was cut off has been ended", "peer", name, "removed", progress.Final)
-	return nil
 }

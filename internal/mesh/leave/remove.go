@@ -1,4 +1,4 @@
-package daemon
+package leave
 
 import (
 	"context"
@@ -11,13 +11,17 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/component-helpers/storage/volume"
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/internal/noproxy"
 )
 
@@ -31,7 +35,7 @@ const removeWithin = 2 * time.Minute
 // pods, before anything is changed, and each step. If the process ends in the middle, the
 // mesh undoes or completes what was begun.
 func Remove(ctx context.Context, cfg *rest.Config, name string, force bool, say func(string)) error {
-	m, err := askMesh(ctx, cfg)
+	m, err := roster.AskMesh(ctx, cfg)
 	if err != nil {
 		return err
 	}
@@ -99,7 +103,7 @@ func (l *leaving) findHelpers(ctx context.Context, cfg *rest.Config) error {
 	known := false
 	for _, p := range all.Items {
 		if known = known || p.Name == l.name; p.Name != l.name && p.Spec.Class != v1alpha1.Worker && len(p.Spec.Addresses) > 0 {
-			l.addHelper(noproxy.ForPeer(cfg, hostPort(p)))
+			l.addHelper(noproxy.ForPeer(cfg, roster.HostPort(p)))
 		}
 	}
 	if !known {
@@ -116,7 +120,7 @@ func (l *leaving) findHelpers(ctx context.Context, cfg *rest.Config) error {
 
 // tellFate says what becomes of the pods of the machine.
 func (l *leaving) tellFate(ctx context.Context) error {
-	pods, err := listPods(ctx, l.client, l.name)
+	pods, err := roster.ListPods(ctx, l.client, l.name)
 	if err != nil {
 		return err
 	}
@@ -180,4 +184,52 @@ func describeFate(pods []corev1.Pod, bound map[types.NamespacedName]bool) string
 		parts = append(parts, "pods that are lost, for no workload makes them anew: "+strings.Join(lost, ", "))
 	}
 	return strings.Join(parts, "; ")
+}
+
+// removeWitness takes w, the witness of m, out of the mesh, and waits until it has no vote.
+func removeWitness(ctx context.Context, cfg *rest.Config, m *status.Mesh, w status.Peer, say func(string)) error {
+	voters := slices.DeleteFunc(slices.Clone(m.Peers), func(p status.Peer) bool { return !p.Votes() })
+	if silent := slices.DeleteFunc(slices.Clone(voters), func(p status.Peer) bool { return p.Answers }); 2*len(silent) >= len(voters) && w.Votes() {
+		return hint.Add(fmt.Errorf("%s is needed: %d of the %d other voters do not answer", w.Name, len(silent), len(voters)),
+			"start what does not answer, or `skein remove` that first")
+	}
+	client, err := kubernetes.NewForConfig(cfg)
+	if err != nil {
+		return fmt.Errorf("make client: %w", err)
+	}
+	say("removing the witness " + w.Name)
+	if err := client.Discovery().RESTClient().Delete().AbsPath(identity.WitnessPath).Param("id", w.ServerID).Do(ctx).Error(); err != nil {
+		return fmt.Errorf("remove witness %s: %w", w.Name, err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, removeWithin)
+	defer cancel()
+	for {
+		now, err := roster.MeshStatus(ctx, client)
+		if err == nil && !slices.ContainsFunc(now.Witnesses, func(p status.Peer) bool { return p.ServerID == w.ServerID }) {
+			say(w.Name + " is removed; " + now.Outlook + ". `skein token create --witness` lets another take its place")
+			return nil
+		}
+		if err := sleep.For(ctx, helpPause); err != nil {
+			return hint.Add(fmt.Errorf("wait until %s has no vote: %w", w.Name, err), "the mesh takes it away by itself when the other voters answer")
+		}
+	}
+}
+
+// Departure is a machine's wish to leave that another peer carries out.
+type Departure struct {
+	Name        string
+	KubeletRuns bool         // it can end its pods in order
+	Force       bool         // PodDisruptionBudgets are not asked
+	Say         func(string) // is told each step
+}
+
+// Run takes the machine out of the mesh through the peer that cfg leads to. If ctx ends before the
+// point of no return, what was done is undone.
+func (d Departure) Run(ctx context.Context, cfg *rest.Config) error {
+	l, err := newLeaving([]*rest.Config{cfg}, d.Name, d.KubeletRuns)
+	if err != nil {
+		return err
+	}
+	l.ignoreBudgets, l.say, l.keep = d.Force, d.Say, l.keepOnPeer
+	return l.leave(ctx)
 }

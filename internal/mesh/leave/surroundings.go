@@ -1,4 +1,4 @@
-package daemon
+package leave
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
@@ -15,25 +14,9 @@ import (
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/internal/noproxy"
 )
-
-// statusWithin bounds one question for the mesh's status; a peer without quorum
-// answers after it has tried to find one.
-const statusWithin = 5 * time.Second
-
-// askMesh returns what the peer that cfg names says of the mesh.
-func askMesh(ctx context.Context, cfg *rest.Config) (*status.Mesh, error) {
-	ctx, cancel := context.WithTimeout(ctx, statusWithin)
-	defer cancel()
-	return status.Fetch(ctx, cfg)
-}
-
-func meshStatus(ctx context.Context, client kubernetes.Interface) (*status.Mesh, error) {
-	ctx, cancel := context.WithTimeout(ctx, statusWithin)
-	defer cancel()
-	return status.FetchBy(ctx, client.Discovery().RESTClient())
-}
 
 // Surroundings are a peer of this machine and the others, as they are found now.
 type Surroundings struct {
@@ -51,7 +34,7 @@ type Surroundings struct {
 }
 
 // LookAround asks the peer that c describes and all others.
-func LookAround(ctx context.Context, c Config) (*Surroundings, error) {
+func LookAround(ctx context.Context, c datadir.Machine) (*Surroundings, error) {
 	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
 		return nil, err
@@ -72,7 +55,7 @@ func LookAround(ctx context.Context, c Config) (*Surroundings, error) {
 	}
 	here := make(chan *status.Mesh, 1)
 	go func() {
-		m, _ := askMesh(ctx, cfg) // it may be stopped
+		m, _ := roster.AskMesh(ctx, cfg) // it may be stopped
 		here <- m
 	}()
 	s.askOthers(ctx, cfg, r.Seeds)
@@ -102,7 +85,7 @@ func (s *Surroundings) askOthers(ctx context.Context, cfg *rest.Config, others [
 		there := noproxy.ForPeer(cfg, other.Address)
 		s.helpers = append(s.helpers, there)
 		go func() {
-			m, _ := askMesh(ctx, there) // nil if it does not answer
+			m, _ := roster.AskMesh(ctx, there) // nil if it does not answer
 			replies <- reply{i, m}
 		}()
 	}

@@ -1,4 +1,4 @@
-package daemon
+package leave
 
 import (
 	"strings"
@@ -103,5 +103,16 @@ func TestWhatBecomesOfThePodsOfALostMachine(t *testing.T) {
 	}
 	if got := describeFate(nil, nil); got != "" {
 		t.Errorf("without pods: %q", got)
+	}
+}
+
+func TestNobodyLeavesDuringAnUpgrade(t *testing.T) {
+	s := &Surroundings{Name: "p3", Others: []string{"p1", "p2"}, There: &status.Mesh{Quorum: true}}
+	if err := s.CanLeave(); err != nil {
+		t.Fatal(err)
+	}
+	s.There.Upgrading = "p1"
+	if err := s.CanLeave(); err == nil || !strings.Contains(err.Error(), "p1 tries a new program") {
+		t.Errorf("got %v, want a refusal that names p1", err)
 	}
 }

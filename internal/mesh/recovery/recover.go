@@ -1,4 +1,4 @@
-package daemon
+package recovery
 
 import (
 	"encoding/json"
@@ -28,11 +28,11 @@ type Recovery struct {
 	Witnesses []string
 }
 
-// PlanRecovery decides whether the mesh may go on from the peer here alone, by what that
+// Plan decides whether the mesh may go on from the peer here alone, by what that
 // peer says of it. It refuses while a quorum can be reached, and where the log of another
 // peer reaches further. Of peers whose logs are equal only the first by name may go on:
 // all of them may be asked at once.
-func PlanRecovery(m *status.Mesh, here string) (*Recovery, error) {
+func Plan(m *status.Mesh, here string) (*Recovery, error) {
 	if m.Quorum {
 		return nil, errors.New("the mesh has a quorum: there is nothing to recover")
 	}
@@ -119,10 +119,10 @@ func (r *Recovery) String() string {
 	return out
 }
 
-// RequestRecovery has the next start of the peer, which must not run, make it the only voter
+// Request has the next start of the peer, which must not run, make it the only voter
 // of a new incarnation of its mesh.
-func RequestRecovery(c Config) error {
-	keyring, err := c.keyringDir().Load()
+func Request(c datadir.Machine) error {
+	keyring, err := c.Keys().Load()
 	if err != nil {
 		return err
 	}
@@ -136,10 +136,10 @@ func RequestRecovery(c Config) error {
 	return nil
 }
 
-// carryOutRecovery does what RequestRecovery asked for, if it did. The other peers refuse
+// CarryOut does what Request asked for, if it did. The other peers refuse
 // this one once its keyring names the new incarnation, so that comes after the new state
 // and before anybody is spoken to. A daemon that is killed in between does it again.
-func carryOutRecovery(c Config, r *datadir.Record, keyring *identity.Keyring) error {
+func CarryOut(c datadir.Machine, r *datadir.Record, keyring *identity.Keyring) error {
 	path := filepath.Join(c.DataDir, datadir.RecoverFile)
 	raw, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -155,7 +155,7 @@ func carryOutRecovery(c Config, r *datadir.Record, keyring *identity.Keyring) er
 	if _, err := raftstore.Recover(raftstore.Config{Dir: filepath.Join(c.DataDir, datadir.RaftDir), ServerID: r.ServerID, Name: r.Name}, next.Incarnation); err != nil {
 		return parts.Fatal(errors.Join(fmt.Errorf("recover the mesh from this peer: nothing was changed: %w", err), atomicfile.Remove(path)))
 	}
-	if err := c.keyringDir().SetCluster(next); err != nil {
+	if err := c.Keys().SetCluster(next); err != nil {
 		return err
 	}
 	keyring.Cluster = next

@@ -1,4 +1,4 @@
-package daemon
+package recovery
 
 import (
 	"context"
@@ -7,11 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
@@ -20,7 +18,7 @@ import (
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
-	"skein.dev/skein/internal/noproxy"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/raftstore"
 )
 
@@ -33,12 +31,12 @@ var errBeginsAnew = errors.New("the peer begins anew as another server of the st
 // another peer, which needs a quorum without this one. So no acknowledged write
 // is lost, and no second cluster comes into being. It returns why the daemon ends;
 // the guard starts it again.
-func (p *peer) rejoinAsNewServer(ctx context.Context, lost error) error {
-	others := p.askVoters(ctx)
+func (m *Member) rejoinAsNewServer(ctx context.Context, lost error) error {
+	others := m.askVoters(ctx)
 	if others == nil {
-		return p.acceptLoss(filepath.Join(p.DataDir, datadir.RaftDir), lost)
+		return m.acceptLoss(filepath.Join(m.Machine.DataDir, datadir.RaftDir), lost)
 	}
-	if err := p.becomeNewServer(ctx); err != nil {
+	if err := m.becomeNewServer(ctx); err != nil {
 		return fmt.Errorf("%w; come back as a new server: %w; go on alone: %w", lost, err, others)
 	}
 	return errors.Join(errBeginsAnew, lost)
@@ -47,91 +45,71 @@ func (p *peer) rejoinAsNewServer(ctx context.Context, lost error) error {
 // becomeNewServer makes this peer the new server that its record names, or one that
 // it names then. Each step can be repeated: an id that others may have been told
 // of is kept until the peer has it, and nothing is taken away before they agree.
-func (p *peer) becomeNewServer(ctx context.Context) error {
-	if err := p.recordNextServer(); err != nil {
+func (m *Member) becomeNewServer(ctx context.Context) error {
+	if err := m.recordNextServer(); err != nil {
 		return err
 	}
-	return switchServer(ctx, p.DataDir, p.record, p.replaceServer)
-}
-
-// switchServer has announce tell the mesh of the next server that r names, sets the data of the
-// present one aside, and makes r that of the next.
-func switchServer(ctx context.Context, dataDir string, r *datadir.Record, announce func(context.Context, member.ServerID) error) error {
-	dir, now := filepath.Join(dataDir, datadir.RaftDir), *r
-	if err := raftstore.Prepare(dir, now.Next); err != nil {
+	dir, next := filepath.Join(m.Machine.DataDir, datadir.RaftDir), m.Own.Read().Next
+	if err := raftstore.Prepare(dir, next); err != nil {
 		return err
 	}
-	if err := announce(ctx, now.Next); err != nil {
+	if err := m.replaceServer(ctx, next); err != nil {
 		return err
 	}
-	if err := raftstore.Create(dir, now.Next); err != nil {
+	if err := raftstore.Create(dir, next); err != nil { // sets the old data aside
 		return err
 	}
-	now.ServerID, now.First, now.Next = now.Next, false, ""
-	if err := now.Write(dataDir); err != nil {
-		return err
-	}
-	*r = now
-	return nil
+	return m.Own.Change(func(r *datadir.Record) bool {
+		r.ServerID, r.First, r.Next = next, false, ""
+		return true
+	})
 }
 
 // recordNextServer writes down that this peer must become another server, and which.
-func (p *peer) recordNextServer() error {
-	p.recordMu.Lock()
-	defer p.recordMu.Unlock()
-	if p.record.Next != "" {
-		return nil
-	}
-	now := *p.record
-	now.Next = datadir.NewServerID()
-	if err := now.Write(p.DataDir); err != nil {
-		return err
-	}
-	p.record.Next = now.Next
-	return nil
+func (m *Member) recordNextServer() error {
+	return m.Own.Change(func(r *datadir.Record) bool {
+		if r.Next != "" {
+			return false
+		}
+		r.Next = datadir.NewServerID()
+		return true
+	})
 }
 
-// runStore runs the store. That its data are not the mesh's is written down
+// WatchStore wraps the store's Run. That its data are not the mesh's is written down
 // before anything else stops: upstream's API server exits the process when it
 // has to stop while it starts, and the next start would find the same.
-func (p *peer) runStore(ctx context.Context) error {
-	err := p.store.Run(ctx)
-	if errors.Is(err, raftstore.ErrLost) {
-		err = errors.Join(err, p.recordNextServer())
+func (m *Member) WatchStore(run func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		err := run(ctx)
+		if errors.Is(err, raftstore.ErrLost) {
+			err = errors.Join(err, m.recordNextServer())
+		}
+		return err
 	}
-	return err
 }
 
 // askVoters returns nil if the mesh can decide nothing without this peer,
 // because it is the only voter. All others must say so: a peer that was made a
 // voter meanwhile knows it.
-func (p *peer) askVoters(ctx context.Context) error {
-	for _, other := range p.record.Seeds {
-		m, err := askMesh(ctx, p.configForPeer(other))
+func (m *Member) askVoters(ctx context.Context) error {
+	for _, other := range m.Own.Read().Seeds {
+		there, err := roster.AskMesh(ctx, m.Keys.ConfigForPeer(other))
 		if err != nil {
 			return fmt.Errorf("ask %s who else votes: %w", other.Name, err)
 		}
-		if !slices.Equal(m.Store.Voters, []string{string(p.record.ServerID)}) {
-			return fmt.Errorf("%s knows of other voters: %v", other.Name, m.Store.Voters)
+		if !slices.Equal(there.Store.Voters, []string{string(m.Own.Read().ServerID)}) {
+			return fmt.Errorf("%s knows of other voters: %v", other.Name, there.Store.Voters)
 		}
 	}
 	return nil
 }
 
-// configForPeer returns the configuration of a client for another peer's API, as administrator. It needs no API server here.
-func (p *peer) configForPeer(other identity.PeerAddress) *rest.Config {
-	admin := p.certs.currentPair(identity.UseAdmin)
-	return noproxy.Bypass(&rest.Config{
-		Host: "https://" + other.Address, Timeout: 10 * time.Second,
-		TLSClientConfig: rest.TLSClientConfig{CAData: p.keyring.Load().CAPEM(identity.Serving), CertData: admin.Chain, KeyData: admin.Key},
-	})
-}
-
 // acceptLoss goes on with what is left of the only voter's data, if
 // the operator has said so, and else says what can be done.
-func (p *peer) acceptLoss(dir string, lost error) error {
-	accept := filepath.Join(p.DataDir, datadir.AcceptFile)
-	remedy := "put back " + dir + " (is its disk mounted?) and say `skein start`; " + adviseWithoutData(p.record.Seeds)
+func (m *Member) acceptLoss(dir string, lost error) error {
+	accept := filepath.Join(m.Machine.DataDir, datadir.AcceptFile)
+	remedy := "put back " + dir + " (is its disk mounted?) and say `skein start`; " + adviseWithoutData(m.Own.Read().Seeds)
 	if errors.Is(lost, raftstore.ErrDamaged) {
 		if _, err := os.Stat(accept); err == nil {
 			if err := errors.Join(raftstore.Salvage(dir), atomicfile.Remove(accept)); err != nil {
@@ -154,12 +132,12 @@ func adviseWithoutData(others []identity.PeerAddress) string {
 
 // replaceServer has any of the other peers record that this one is the server
 // id from now on.
-func (p *peer) replaceServer(ctx context.Context, id member.ServerID) error {
+func (m *Member) replaceServer(ctx context.Context, id member.ServerID) error {
 	var errs []error
-	for _, other := range p.record.Seeds {
-		peers, err := newPeerClient(p.configForPeer(other))
+	for _, other := range m.Own.Read().Seeds {
+		peers, err := roster.NewClient(m.Keys.ConfigForPeer(other))
 		if err == nil {
-			err = recordServer(ctx, peers, string(p.record.Name), id)
+			err = recordServer(ctx, peers, string(m.Own.Read().Name), id)
 		}
 		if err == nil || parts.IsFatal(err) {
 			return err
@@ -169,7 +147,7 @@ func (p *peer) replaceServer(ctx context.Context, id member.ServerID) error {
 	return errors.Join(errs...)
 }
 
-func recordServer(ctx context.Context, peers peerClient, name string, id member.ServerID) error {
+func recordServer(ctx context.Context, peers roster.Client, name string, id member.ServerID) error {
 	own, err := peers.Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) || err == nil && own.Spec.Leaving {
 		return parts.Fatal(hint.Add(
@@ -186,29 +164,22 @@ func recordServer(ctx context.Context, peers peerClient, name string, id member.
 	return nil
 }
 
-// saveSeeds saves the addresses of the other peers for the next start. Once the mesh
-// works with this peer as the server it is, it need not become another one.
-func (p *peer) saveSeeds(all []*v1alpha1.Peer) error {
-	p.recordMu.Lock()
-	defer p.recordMu.Unlock()
-	now := *p.record
-	now.Seeds = nil
-	for _, one := range all {
-		if one.Spec.Class == v1alpha1.Worker {
-			continue // it can tell nothing of the mesh
+// SaveSeeds saves the addresses of the other peers for the next start. Once the mesh works with this peer
+// as the server it is, which takes a verified replica to know, it need not become another one.
+func (m *Member) SaveSeeds(all []*v1alpha1.Peer, verified bool) error {
+	return m.Own.Change(func(r *datadir.Record) bool {
+		before := *r
+		r.Seeds = nil
+		for _, one := range all {
+			if one.Spec.Class == v1alpha1.Worker {
+				continue // it can tell nothing of the mesh
+			}
+			if one.Name != string(r.Name) {
+				r.Seeds = append(r.Seeds, roster.AddressOf(*one))
+			} else if one.Spec.ServerID == string(r.ServerID) && verified {
+				r.Next = ""
+			}
 		}
-		if one.Name != string(p.record.Name) {
-			now.Seeds = append(now.Seeds, addressOf(*one))
-		} else if one.Spec.ServerID == string(p.record.ServerID) && p.store.Verified() {
-			now.Next = ""
-		}
-	}
-	if now.Next == p.record.Next && slices.Equal(now.Seeds, p.record.Seeds) {
-		return nil
-	}
-	if err := now.Write(p.DataDir); err != nil {
-		return err
-	}
-	p.record.Seeds, p.record.Next = now.Seeds, now.Next
-	return nil
+		return r.Next != before.Next || !slices.Equal(r.Seeds, before.Seeds)
+	})
 }

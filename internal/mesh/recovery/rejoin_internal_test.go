@@ -1,4 +1,4 @@
-package daemon
+package recovery
 
 import (
 	"strings"
@@ -9,15 +9,20 @@ import (
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/raftstore"
-	"skein.dev/skein/raftstore/storetest"
 )
+
+func newMember(t *testing.T, r *datadir.Record) *Member {
+	t.Helper()
+	dir := t.TempDir()
+	return &Member{Machine: datadir.Machine{DataDir: dir}, Own: datadir.NewOwn(dir, r)}
+}
 
 // The process may end at any moment after the data turned out to be wrong.
 func TestThatAPeerMustBecomeAnotherServerIsKeptUntilTheMeshWorksWithIt(t *testing.T) {
-	p := &peer{node: node{Config: Config{DataDir: t.TempDir()}, record: &datadir.Record{Name: "a", ServerID: "old"}}}
+	p := newMember(t, &datadir.Record{Name: "a", ServerID: "old"})
 	next := func() string {
 		t.Helper()
-		r, err := datadir.LoadRecord(p.DataDir)
+		r, err := datadir.LoadRecord(p.Machine.DataDir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -30,23 +35,19 @@ func TestThatAPeerMustBecomeAnotherServerIsKeptUntilTheMeshWorksWithIt(t *testin
 	if err := p.recordNextServer(); err != nil || id == "" || next() != id {
 		t.Errorf("server %q, then %q: %v", id, next(), err)
 	}
-	p.store = storetest.New(t)
-	if _, err := p.store.Current(t.Context()); err != nil {
-		t.Fatal(err)
-	}
 	own := &v1alpha1.Peer{Spec: v1alpha1.PeerSpec{ServerID: "another"}}
 	own.Name = "a"
-	if err := p.saveSeeds([]*v1alpha1.Peer{own}); err != nil || next() != id {
+	if err := p.SaveSeeds([]*v1alpha1.Peer{own}, true); err != nil || next() != id {
 		t.Errorf("it forgot that the mesh has another server on record: %v", err)
 	}
 	own.Spec.ServerID = "old"
-	if err := p.saveSeeds([]*v1alpha1.Peer{own}); err != nil || next() != "" {
+	if err := p.SaveSeeds([]*v1alpha1.Peer{own}, true); err != nil || next() != "" {
 		t.Errorf("it would leave a server that the mesh works with: %v", err)
 	}
 }
 
 func TestTheOnlyVoterWithoutItsDataNamesThePeerThatHasACopy(t *testing.T) {
-	p := &peer{node: node{Config: Config{DataDir: t.TempDir()}, record: &datadir.Record{Seeds: []identity.PeerAddress{{Name: "second"}}}}}
+	p := newMember(t, &datadir.Record{Seeds: []identity.PeerAddress{{Name: "second"}}})
 	advice := strings.Join(hint.Of(p.acceptLoss("raft", raftstore.ErrLost)), "; ")
 	if !strings.Contains(advice, "`skein recover` on second") || strings.Contains(advice, "reset") {
 		t.Errorf("got the advice %q, want to recover on the other peer", advice)

@@ -1,14 +1,16 @@
-package daemon
+package recovery
 
 import (
 	"context"
 	"fmt"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/raftstore"
 )
 
@@ -19,17 +21,20 @@ func areSiblings(a, b identity.Cluster) bool {
 		slices.ContainsFunc(a.Continues, func(before string) bool { return slices.Contains(b.Continues, before) })
 }
 
+// askWithin bounds one request to the other cluster.
+const askWithin = 10 * time.Second
+
 // Sibling is the other of two clusters that recoveries have made of one, as this machine's peer can
 // join it.
 type Sibling struct {
 	mesh   recoveredMesh
-	peers  peerClient // of that cluster
-	config Config     // of this machine's peer
+	peers  roster.Client   // of that cluster
+	config datadir.Machine // of this machine's peer
 }
 
 // FindSibling returns the cluster of the named peer, if that is a second one beside that of the peer
 // that c describes, and would take it. It changes nothing.
-func FindSibling(ctx context.Context, c Config, name string) (*Sibling, error) {
+func FindSibling(ctx context.Context, c datadir.Machine, name string) (*Sibling, error) {
 	s, err := loadSurvivor(c)
 	if err != nil {
 		return nil, err
@@ -45,7 +50,7 @@ func FindSibling(ctx context.Context, c Config, name string) (*Sibling, error) {
 	if !areSiblings(replies[0].cluster, s.cluster) {
 		return nil, hint.Add(fmt.Errorf("%s and %s are not in two clusters that were each recovered", name, s.name), "`skein status` names the peers of a second cluster")
 	}
-	peers, err := newPeerClient(s.configForPeer(replies[0].at))
+	peers, err := roster.NewClient(s.configForPeer(replies[0].at))
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +63,7 @@ func FindSibling(ctx context.Context, c Config, name string) (*Sibling, error) {
 
 // checkRecorded fails unless the sibling has a quorum, and this very machine on record.
 func (s *Sibling) checkRecorded(ctx context.Context) error {
-	own, err := s.config.keyringDir().Pair(identity.UsePeer)
+	own, err := s.config.Keys().Pair(identity.UsePeer)
 	if err != nil {
 		return err
 	}
@@ -66,9 +71,9 @@ func (s *Sibling) checkRecorded(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, helpWithin)
+	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()
-	recorded, err := isOnRecord(ctx, s.peers, fingerprint)
+	recorded, err := roster.IsOnRecord(ctx, s.peers, fingerprint)
 	if err != nil {
 		return fmt.Errorf("ask %s: %w", s.mesh.at.Name, err)
 	}
@@ -99,7 +104,7 @@ func (s *Sibling) Join(ctx context.Context) error {
 		if err := raftstore.Prepare(filepath.Join(s.config.DataDir, datadir.RaftDir), r.Next); err != nil {
 			return err
 		}
-		asking, cancel := context.WithTimeout(ctx, helpWithin)
+		asking, cancel := context.WithTimeout(ctx, askWithin)
 		defer cancel()
 		if err := recordServer(asking, s.peers, string(r.Name), r.Next); err != nil {
 			return err
@@ -108,19 +113,19 @@ func (s *Sibling) Join(ctx context.Context) error {
 			return err
 		}
 	}
-	return finishSiblingJoin(s.config, r)
+	return FinishSiblingJoin(s.config, r)
 }
 
-// finishSiblingJoin does the steps of [Sibling.Join] that are left once r names the sibling. They need
+// FinishSiblingJoin does the steps of [Sibling.Join] that are left once r names the sibling. They need
 // no other peer, and each can be repeated.
-func finishSiblingJoin(c Config, r *datadir.Record) error {
+func FinishSiblingJoin(c datadir.Machine, r *datadir.Record) error {
 	if r.Joins == nil {
 		return nil
 	}
 	if err := raftstore.Create(filepath.Join(c.DataDir, datadir.RaftDir), r.Next); err != nil {
 		return err
 	}
-	if err := c.keyringDir().SetCluster(*r.Joins); err != nil {
+	if err := c.Keys().SetCluster(*r.Joins); err != nil {
 		return err
 	}
 	r.ServerID, r.First, r.Next, r.Joins = r.Next, false, "", nil

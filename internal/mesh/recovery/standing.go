@@ -1,11 +1,10 @@
-package daemon
+package recovery
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -15,103 +14,9 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/identity"
-	"skein.dev/skein/internal/host/cgroups"
-	"skein.dev/skein/internal/host/datadir"
-	"skein.dev/skein/internal/host/parts"
-	"skein.dev/skein/internal/host/teardown"
+	"skein.dev/skein/internal/mesh/join"
+	"skein.dev/skein/internal/mesh/roster"
 )
-
-// errRemoved ends a daemon whose peer the mesh has removed, errForgotten one whose peer
-// it has never known: the next start asks to be let in again.
-var (
-	errRemoved   = errors.New("the mesh has no such peer any more")
-	errForgotten = errors.New("the mesh has lost the writes in which this peer joined")
-)
-
-// followMembership ends the peer once the others have removed it, or have gone on without it
-// in a new incarnation. They do not speak to it then, so it asks while it hears of no leader,
-// and, less often, while it misses a peer.
-func (p *peer) followMembership(ctx context.Context) error {
-	for {
-		changed, others := p.store.LeaderChanged(), p.pool.Changed()
-		var again <-chan time.Time
-		leaderless := p.store.Status().Leader == ""
-		if missing := p.missesPeers(); leaderless || missing {
-			if p.findRecoveredMesh(ctx, p.pool.Peers()) != nil {
-				return errSuperseded
-			}
-			again = time.After(askAgainForMissing)
-		}
-		if leaderless {
-			removed, err := p.catchUpKeys(ctx, p.useKeyring)
-			if err != nil {
-				return err
-			}
-			if removed {
-				return errRemoved
-			}
-			switch p.findStanding(ctx, asOfNow) {
-			case standingRemoved:
-				return errRemoved
-			case standingForgotten:
-				return errForgotten
-			case standingRecorded, standingUnclear, standingWorker:
-			}
-			// Not at once when another peer appears: the API server may still be starting, and
-			// ends the process if it has to stop then.
-			again, others = time.After(askAgain), nil
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		case <-others:
-		case <-again:
-		}
-	}
-}
-
-// The pauses between two questions to all others: without a leader, and with one while a
-// peer is missed.
-const (
-	askAgain           = 3 * time.Second
-	askAgainForMissing = 30 * time.Second
-)
-
-// endRemovedPeer ends the pods of this peer, which the others have removed and which run
-// elsewhere now, writes that down, and returns why the daemon does not start again.
-// In this order: a daemon that is killed in between finds out once more.
-func (n *node) endRemovedPeer(ctx context.Context) error {
-	f := &datadir.Farewell{Since: time.Now(), Removed: true}
-	if !n.APIOnly() {
-		left := hasLeftByItself(n.DataDir)
-		n.failures.ReporterFor("membership")(fmt.Errorf("%w, so it stops its pods", errRemoved)) // for who has started it
-		if err := teardown.StopRemovedPods(ctx, n.forTeardown()); err != nil {
-			n.log.DebugContext(ctx, "not all containers have stopped in order", "err", err)
-		}
-		if left && ctx.Err() != nil { // `skein leave` has stopped the daemon, and goes on with them
-			return datadir.ExplainGone(&datadir.Farewell{Since: f.Since}, n.record.Name)
-		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), parts.EndWithin)
-		defer cancel()
-		if err := cgroups.Kill(ctx, filepath.Join(n.CgroupParent, "kubepods")); err != nil {
-			return fmt.Errorf("end the pods of a peer that was removed: %w", err)
-		}
-	}
-	if err := datadir.WriteFarewell(n.DataDir, f); err != nil {
-		n.log.WarnContext(ctx, "the next start has to ask again whether this is a peer", "err", err)
-	}
-	return datadir.ExplainGone(f, n.record.Name)
-}
-
-// hasLeftByItself reports whether `skein leave` has taken the peer in dataDir out, or is at its last step.
-func hasLeftByItself(dataDir string) bool {
-	if r, err := readLeaveRecord(dataDir); err == nil && r != nil && r.Final { // first: it goes after the farewell is written
-		return true
-	}
-	f, err := datadir.ReadFarewell(dataDir)
-	return err == nil && f != nil && !f.Removed
-}
 
 // membershipWithin bounds one question to the others whether this is a peer.
 const membershipWithin = time.Second
@@ -136,15 +41,14 @@ const (
 
 // findStanding asks all other peers whether this one is on record. The first answer
 // counts. Those that give one from their replica need no quorum to say that all is well.
-func (p *peer) findStanding(ctx context.Context, as ...string) standing {
-	p.recordMu.Lock()
-	others, ids := slices.Clone(p.record.Seeds), []member.ServerID{p.record.ServerID, p.record.Next}
-	p.recordMu.Unlock()
+func (m *Member) findStanding(ctx context.Context, as ...string) standing {
+	own := m.Own.Read()
+	others, ids := own.Seeds, []member.ServerID{own.ServerID, own.Next}
 	ctx, cancel := context.WithTimeout(ctx, membershipWithin)
 	defer cancel()
 	replies := make(chan standing, len(others))
 	for _, other := range others {
-		go func() { replies <- p.askStanding(ctx, other, ids, as) }()
+		go func() { replies <- m.askStanding(ctx, other, ids, as) }()
 	}
 	for range others {
 		if is := <-replies; is != standingUnclear {
@@ -155,9 +59,9 @@ func (p *peer) findStanding(ctx context.Context, as ...string) standing {
 }
 
 // askStanding asks another peer whether one of ids is on record.
-func (p *peer) askStanding(ctx context.Context, other identity.PeerAddress, ids []member.ServerID, as []string) standing {
-	cfg := p.configForPeer(other)
-	peers, err := newPeerClient(cfg)
+func (m *Member) askStanding(ctx context.Context, other identity.PeerAddress, ids []member.ServerID, as []string) standing {
+	cfg := m.Keys.ConfigForPeer(other)
+	peers, err := roster.NewClient(cfg)
 	if err != nil {
 		return standingUnclear
 	}
@@ -172,32 +76,32 @@ func (p *peer) askStanding(ctx context.Context, other identity.PeerAddress, ids 
 			return standingRecorded
 		}
 		if revision == asOfNow && len(all.Items) > 0 {
-			if p.isToBeWorker(all.Items) {
+			if m.isToBeWorker(all.Items) {
 				return standingWorker
 			}
-			return p.askIfForgotten(ctx, cfg)
+			return m.askIfForgotten(ctx, cfg)
 		}
 	}
 	return standingUnclear
 }
 
 // isToBeWorker reports whether this peer is among known as a worker that has not started yet.
-func (p *peer) isToBeWorker(known []v1alpha1.Peer) bool {
-	fingerprint, err := p.ownFingerprint()
+func (m *Member) isToBeWorker(known []v1alpha1.Peer) bool {
+	fingerprint, err := m.Keys.Fingerprint()
 	return err == nil && slices.ContainsFunc(known, func(one v1alpha1.Peer) bool {
-		return one.Name == string(p.record.Name) && one.Spec.Fingerprint == fingerprint &&
-			one.Spec.Class == v1alpha1.Worker && one.Annotations[specBefore] != ""
+		return one.Name == string(m.Own.Read().Name) && one.Spec.Fingerprint == fingerprint &&
+			one.Spec.Class == v1alpha1.Worker && one.Annotations[roster.SpecBefore] != ""
 	})
 }
 
 // askIfForgotten tells a peer that was removed from one that the mesh has forgotten.
-func (p *peer) askIfForgotten(ctx context.Context, cfg *rest.Config) standing {
-	var reply knownReply
-	fingerprint, err := p.ownFingerprint()
+func (m *Member) askIfForgotten(ctx context.Context, cfg *rest.Config) standing {
+	var reply join.KnownReply
+	fingerprint, err := m.Keys.Fingerprint()
 	if err == nil {
 		err = callReadmit(ctx, cfg, http.MethodGet, fingerprint, nil, &reply)
 	}
-	own := p.keyring.Load().Cluster
+	own := m.Keys.Cluster()
 	switch {
 	case err != nil:
 		return standingUnclear
@@ -207,4 +111,26 @@ func (p *peer) askIfForgotten(ctx context.Context, cfg *rest.Config) standing {
 		return standingRemoved
 	}
 	return standingForgotten
+}
+
+// restoreOwnSpec has another peer put this one on record as a full peer again. It became a worker
+// there, and did not hear of it: it has all its data.
+func (m *Member) restoreOwnSpec(ctx context.Context) error {
+	var errs []error
+	for _, other := range m.Own.Read().Seeds {
+		peers, err := roster.NewClient(m.Keys.ConfigForPeer(other))
+		if err != nil {
+			return err
+		}
+		own, err := peers.Get(ctx, string(m.Own.Read().Name), metav1.GetOptions{})
+		if err == nil && own.Spec.Class == v1alpha1.Worker {
+			_, err = roster.RestoreSpec(ctx, peers, own)
+		}
+		if err == nil {
+			m.Log.WarnContext(ctx, "this peer was to become a worker, which was cut off: it goes on as a full peer")
+			return nil
+		}
+		errs = append(errs, fmt.Errorf("ask %s: %w", other.Name, err))
+	}
+	return errors.Join(errs...)
 }

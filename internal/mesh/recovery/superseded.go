@@ -1,4 +1,4 @@
-package daemon
+package recovery
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/join"
 )
 
 // errSuperseded ends a daemon whose mesh was recovered without this peer. The next start
@@ -31,16 +32,14 @@ const recoveredWithin = 300 * time.Millisecond
 // findRecoveredMesh asks the other peers for the mesh's incarnation, and returns the latest if
 // it is later than this peer's, else nil. It needs no quorum. Those that are Alive in gossip
 // are of this incarnation, and are not asked. Peers of a second cluster are noted for the status.
-func (p *peer) findRecoveredMesh(ctx context.Context, gossip []member.Peer) *recoveredMesh {
-	p.recordMu.Lock()
-	others := withoutAlive(p.record.Seeds, gossip)
-	p.recordMu.Unlock()
+func (m *Member) findRecoveredMesh(ctx context.Context, gossip []member.Peer) *recoveredMesh {
+	others := withoutAlive(m.Own.Read().Seeds, gossip)
 	ctx, cancel := context.WithTimeout(ctx, recoveredWithin)
 	defer cancel()
-	replies, own := askIncarnations(ctx, others, p.configForPeer), p.keyring.Load().Cluster
+	replies, own := askIncarnations(ctx, others, m.Keys.ConfigForPeer), m.Keys.Cluster()
 	for _, r := range replies {
 		if areSiblings(r.cluster, own) {
-			p.siblings.Store(r.at.ServerID, true)
+			m.siblings.Store(r.at.ServerID, true)
 		}
 	}
 	return findLatest(replies, own)
@@ -52,7 +51,7 @@ func askIncarnations(ctx context.Context, others []identity.PeerAddress, configF
 	replies := make(chan recoveredMesh, len(others))
 	for _, other := range others {
 		go func() {
-			var reply knownReply
+			var reply join.KnownReply
 			_ = callReadmit(ctx, configFor(other), http.MethodGet, "", nil, &reply) // it may be lost
 			replies <- recoveredMesh{reply.Cluster, other}
 		}()
@@ -87,22 +86,14 @@ func withoutAlive(all []identity.PeerAddress, gossip []member.Peer) []identity.P
 // joinRecoveredMesh makes this peer a new server of the store of its mesh in a later
 // incarnation; its old data are set aside. The new incarnation is written down last: until
 // then the mesh refuses this peer, which has the old data or none.
-func (p *peer) joinRecoveredMesh(ctx context.Context, r *recoveredMesh) error {
-	if err := p.recordNextServer(); err != nil {
+func (m *Member) joinRecoveredMesh(ctx context.Context, r *recoveredMesh) error {
+	if err := m.recordNextServer(); err != nil {
 		return err
 	}
-	if err := p.becomeNewServer(ctx); err != nil {
+	if err := m.becomeNewServer(ctx); err != nil {
 		return err
 	}
-	p.log.WarnContext(ctx, "the mesh was recovered without this peer, which joins it as a new server; its old data are kept",
+	m.Log.WarnContext(ctx, "the mesh was recovered without this peer, which joins it as a new server; its old data are kept",
 		"in", r.at.Name, "incarnation", r.cluster.Incarnation, "oldData", datadir.RaftDir+"/lost")
-	return p.keyringDir().SetCluster(r.cluster)
-}
-
-// missesPeers reports whether another full peer does not answer: it may be of a later
-// incarnation, and refuse this one.
-func (p *peer) missesPeers() bool {
-	return slices.ContainsFunc(p.pool.Peers(), func(one member.Peer) bool {
-		return !one.Worker && one.State != member.Alive && one.State != member.Left
-	})
+	return m.Machine.Keys().SetCluster(r.cluster)
 }

@@ -1,4 +1,4 @@
-package daemon
+package recovery
 
 import (
 	"context"
@@ -35,7 +35,7 @@ type survivor struct {
 	admin   *rest.Config // opens all incarnations
 }
 
-func loadSurvivor(c Config) (*survivor, error) {
+func loadSurvivor(c datadir.Machine) (*survivor, error) {
 	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func loadSurvivor(c Config) (*survivor, error) {
 	if r.Worker {
 		return nil, hint.Add(fmt.Errorf("%s is a worker: it has no copy of the cluster's state", r.Name), "say it on a full peer")
 	}
-	cluster, err := c.keyringDir().ReadCluster()
+	cluster, err := c.Keys().ReadCluster()
 	if err != nil {
 		return nil, err
 	}
@@ -64,10 +64,10 @@ func (s *survivor) askOthers(ctx context.Context) []recoveredMesh {
 	return askIncarnations(ctx, s.others, s.configForPeer)
 }
 
-// FindRecovery asks the peer that c describes and all others whether the mesh may go on from that
-// peer. Beyond [PlanRecovery] it refuses if another peer has recovered the mesh, and with wait set it
+// Find asks the peer that c describes and all others whether the mesh may go on from that
+// peer. Beyond [Plan] it refuses if another peer has recovered the mesh, and with wait set it
 // gives one that may be doing so the time to show that. say tells each step.
-func FindRecovery(ctx context.Context, c Config, wait bool, say func(string)) (*Recovery, error) {
+func Find(ctx context.Context, c datadir.Machine, wait bool, say func(string)) (*Recovery, error) {
 	s, err := loadSurvivor(c)
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (s *survivor) planRecovery(ctx context.Context) (plan *Recovery, rivals []s
 	if err != nil {
 		return nil, nil, hint.Add(fmt.Errorf("ask peer %s for the state of the mesh: %w", s.name, err), "`skein start --detach` starts it, also without the others")
 	}
-	plan, err = PlanRecovery(m, s.name)
+	plan, err = Plan(m, s.name)
 	return plan, listRivals(m), err
 }
 

@@ -1,4 +1,4 @@
-package daemon
+package report
 
 import (
 	"context"
@@ -18,10 +18,13 @@ import (
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/rotation"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/api/store"
 	"skein.dev/skein/backup"
-	"skein.dev/skein/gossip"
 	"skein.dev/skein/internal/host/datadir"
-	"skein.dev/skein/internal/storequota"
+	"skein.dev/skein/internal/mesh/apinames"
+	"skein.dev/skein/internal/mesh/fence"
+	"skein.dev/skein/internal/mesh/keys"
+	"skein.dev/skein/internal/mesh/trial"
 	"skein.dev/skein/raftstore"
 )
 
@@ -31,51 +34,71 @@ const (
 	impatience = 300 * time.Millisecond
 )
 
-// statusServer answers `skein status`. It reads nothing that needs a quorum.
-type statusServer struct {
-	self      member.Name
-	cluster   string
-	store     *raftstore.Store
-	quota     *storequota.Meter
-	pool      *gossip.Pool
-	nodes     listers.NodeLister
-	apiOnly   func(peer string) bool
-	records   func() map[member.Name]string // peers on record and their addresses
-	certs     *certificates
-	troubles  *troubles
-	backups   *backup.Server
-	links     func() status.Links
-	witnesses func(context.Context, []status.Peer, map[member.ServerID]string) []status.Peer
-	siblings  *sync.Map // as the peer's
-	log       *slog.Logger
-
-	fencingTime time.Duration
-	port        int // of the API
+// Store is the replicated store, as far as it reports on itself and on other servers.
+type Store interface {
+	store.Store
+	Status() raftstore.Status
+	Assignments() []role.Assignment
+	ConditionOf(context.Context, member.ServerID) (c raftstore.Condition, answers bool)
 }
 
-func (s *statusServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// Roster has the machines on record, as this replica knows them.
+type Roster interface {
+	AddressesByName() map[member.Name]string
+	IsAPIOnly(name string) bool
+}
+
+// Server answers `skein status`. It reads nothing that needs a quorum. All fields are required.
+type Server struct {
+	Self        member.Name
+	Cluster     string
+	Port        int // of the API
+	FencingTime time.Duration
+
+	Store   Store
+	View    member.View
+	Roster  Roster
+	Nodes   listers.NodeLister
+	Backups *backup.Server
+
+	// MeasureStore returns the bytes that the store has, and may have.
+	MeasureStore func() (used, quota int64)
+	// FirstExpiry returns when the first of this peer's certificates expires.
+	FirstExpiry func() time.Time
+	// OwnConditions returns what this peer knows by itself of its Node.
+	OwnConditions func(now time.Time) []corev1.NodeCondition
+	// Links returns the links to other meshes.
+	Links func() status.Links
+	// Witnesses returns their rows, given those of the peers and the leader's word on each server.
+	Witnesses func(context.Context, []status.Peer, map[member.ServerID]string) []status.Peer
+	// IsOfSibling reports whether a server was found in a second cluster.
+	IsOfSibling func(member.ServerID) bool
+	Log         *slog.Logger
+}
+
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	if err := json.NewEncoder(w).Encode(s.collectStatus(r.Context())); err != nil {
-		s.log.DebugContext(r.Context(), "status was not delivered", "err", err)
+		s.Log.DebugContext(r.Context(), "status was not delivered", "err", err)
 	}
 }
 
-func (s *statusServer) collectStatus(ctx context.Context) *status.Mesh {
-	peers := s.pool.Peers()
+func (s *Server) collectStatus(ctx context.Context) *status.Mesh {
+	peers := s.View.Peers()
 	quorum, conditions := s.askPeers(ctx, peers)
-	st := s.store.Status()
+	st := s.Store.Status()
 	m := &status.Mesh{
-		Cluster: s.cluster, Answered: string(s.self), Revision: int64(st.Revision), VIP: describeVIP(s.store.Local(), s.port),
+		Cluster: s.Cluster, Answered: string(s.Self), Revision: int64(st.Revision), VIP: apinames.DescribeVIP(s.Store.Local(), s.Port),
 		Quorum: quorum || st.Frozen != "" && st.Quorum, // a frozen replica never catches up with a read
 		Store: status.Store{
 			Appends: st.Appends, Bytes: st.Bytes, Incarnation: st.Incarnation, Hash: st.Hash, Frozen: st.Frozen,
 		},
 	}
-	m.Store.UsedBytes, m.Store.QuotaBytes = s.quota.Measure()
-	m.Upgrading = string(findTurnHolder(s.store.Local()))
-	links := s.links()
+	m.Store.UsedBytes, m.Store.QuotaBytes = s.MeasureStore()
+	m.Upgrading = string(trial.FindTurnHolder(s.Store.Local()))
+	links := s.Links()
 	m.Name, m.Links = links.Name, links.Links
-	for _, a := range s.store.Assignments() {
+	for _, a := range s.Store.Assignments() {
 		switch a.Role {
 		case role.Scheduler:
 			m.Leaders.Scheduler = a.Holder
@@ -86,7 +109,7 @@ func (s *statusServer) collectStatus(ctx context.Context) *status.Mesh {
 	for _, id := range st.Voters {
 		m.Store.Voters = append(m.Store.Voters, string(id))
 	}
-	records := s.records()
+	records := s.Roster.AddressesByName()
 	for _, p := range peers {
 		address, recorded := records[p.Name]
 		if p.State == member.Left && !recorded {
@@ -101,23 +124,23 @@ func (s *statusServer) collectStatus(ctx context.Context) *status.Mesh {
 		row := status.Peer{
 			Name: string(p.Name), ServerID: string(p.ServerID), Address: address, Version: p.Version,
 			Health: string(p.State), Since: p.Since, Stranger: !recorded && len(records) > 0,
-			Raft: raftPart(st, p.ServerID), Vote: conditions[st.Leader].Votes[p.ServerID], APIOnly: s.apiOnly(string(p.Name)), Worker: p.Worker,
+			Raft: RaftPart(st, p.ServerID), Vote: conditions[st.Leader].Votes[p.ServerID], APIOnly: s.Roster.IsAPIOnly(string(p.Name)), Worker: p.Worker,
 		}
-		if p.Name == s.self {
-			row.CertificateExpires = s.certs.firstExpiry()
+		if p.Name == s.Self {
+			row.CertificateExpires = s.FirstExpiry()
 		}
 		if p.State == member.Dead {
-			row.FencedAt = losses{s.store}.findFenced(p.Name, s.fencingTime)
+			row.FencedAt = fence.Losses{Store: s.Store}.FindFenced(p.Name, s.FencingTime)
 		}
-		describeStore(&row, p.ServerID, conditions)
-		_, row.SecondCluster = s.siblings.Load(p.ServerID)
+		DescribeStore(&row, p.ServerID, conditions)
+		row.SecondCluster = s.IsOfSibling(p.ServerID)
 		s.describeNode(&row)
 		m.Peers = append(m.Peers, row)
 	}
-	m.Witnesses, m.Backups = s.witnesses(ctx, m.Peers, conditions[st.Leader].Votes), s.describeBackups(ctx)
-	if r, err := readRotation(s.store.Local()); err == nil && r != nil {
+	m.Witnesses, m.Backups = s.Witnesses(ctx, m.Peers, conditions[st.Leader].Votes), s.describeBackups(ctx)
+	if r, err := keys.ReadRotation(s.Store.Local()); err == nil && r != nil {
 		var now rotation.Status
-		if summarizeRotation(r, &now); now.UnderWay() {
+		if keys.SummarizeRotation(r, &now); now.UnderWay() {
 			m.Rotation = now.String()
 		}
 	}
@@ -126,8 +149,8 @@ func (s *statusServer) collectStatus(ctx context.Context) *status.Mesh {
 }
 
 // describeBackups returns how it goes with the backups, nil if none are made.
-func (s *statusServer) describeBackups(ctx context.Context) *status.Backups {
-	st, err := s.backups.ReadState(ctx)
+func (s *Server) describeBackups(ctx context.Context) *status.Backups {
+	st, err := s.Backups.ReadState(ctx)
 	if err != nil {
 		return &status.Backups{Problem: err.Error()}
 	}
@@ -138,7 +161,7 @@ func (s *statusServer) describeBackups(ctx context.Context) *status.Backups {
 }
 
 // askPeers finds out whether there is a quorum, and how the stores of the peers are.
-func (s *statusServer) askPeers(ctx context.Context, peers []member.Peer) (quorum bool, conditions map[member.ServerID]raftstore.Condition) {
+func (s *Server) askPeers(ctx context.Context, peers []member.Peer) (quorum bool, conditions map[member.ServerID]raftstore.Condition) {
 	within := func(well bool) (context.Context, context.CancelFunc) {
 		if well {
 			return context.WithTimeout(ctx, patience)
@@ -147,9 +170,9 @@ func (s *statusServer) askPeers(ctx context.Context, peers []member.Peer) (quoru
 	}
 	var all sync.WaitGroup
 	all.Go(func() {
-		ctx, cancel := within(s.store.Status().Quorum)
+		ctx, cancel := within(s.Store.Status().Quorum)
 		defer cancel()
-		_, err := s.store.Current(ctx)
+		_, err := s.Store.Current(ctx)
 		quorum = err == nil
 	})
 	var mu sync.Mutex
@@ -161,7 +184,7 @@ func (s *statusServer) askPeers(ctx context.Context, peers []member.Peer) (quoru
 		all.Go(func() {
 			ctx, cancel := within(p.State == member.Alive)
 			defer cancel()
-			if c, answers := s.store.ConditionOf(ctx, p.ServerID); answers {
+			if c, answers := s.Store.ConditionOf(ctx, p.ServerID); answers {
 				mu.Lock()
 				defer mu.Unlock()
 				conditions[p.ServerID] = c
@@ -172,8 +195,8 @@ func (s *statusServer) askPeers(ctx context.Context, peers []member.Peer) (quoru
 	return quorum, conditions
 }
 
-// raftPart returns the part of a server in raft: leader, voter, non-voter or none.
-func raftPart(st raftstore.Status, id member.ServerID) string {
+// RaftPart returns the part of a server in raft: leader, voter, non-voter or none.
+func RaftPart(st raftstore.Status, id member.ServerID) string {
 	switch {
 	case id == st.Leader && id != "":
 		return "leader"
@@ -185,8 +208,8 @@ func raftPart(st raftstore.Status, id member.ServerID) string {
 	return "none"
 }
 
-// describeStore adds what the peer said of its store, and the leader of its data.
-func describeStore(row *status.Peer, id member.ServerID, conditions map[member.ServerID]raftstore.Condition) {
+// DescribeStore adds what the peer said of its store, and the leader of its data.
+func DescribeStore(row *status.Peer, id member.ServerID, conditions map[member.ServerID]raftstore.Condition) {
 	for _, c := range conditions {
 		row.Diverged = row.Diverged || slices.Contains(c.Diverged, id)
 	}
@@ -205,9 +228,9 @@ func describeStore(row *status.Peer, id member.ServerID, conditions map[member.S
 
 // describeNode adds what the peer's Node says. This peer knows by itself which of
 // its parts fail: it may be unable to write that down.
-func (s *statusServer) describeNode(row *status.Peer) {
-	own := s.troubles.nodeConditions(time.Now())
-	if row.Name != string(s.self) {
+func (s *Server) describeNode(row *status.Peer) {
+	own := s.OwnConditions(time.Now())
+	if row.Name != string(s.Self) {
 		own = nil
 	}
 	for _, c := range own {
@@ -215,7 +238,7 @@ func (s *statusServer) describeNode(row *status.Peer) {
 			row.Conditions = append(row.Conditions, conditionOf(c))
 		}
 	}
-	node, err := s.nodes.Get(row.Name)
+	node, err := s.Nodes.Get(row.Name)
 	if err != nil {
 		return // it has none, or none yet
 	}

@@ -1,35 +1,44 @@
-package daemon
+package roster
 
 import (
 	"context"
-	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+	listers "k8s.io/client-go/listers/core/v1"
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/sleep"
 )
 
+// DiskTainter taints the Nodes of peers that cannot write their log.
+type DiskTainter struct {
+	// FailingDisks says of each peer whether its disk fails. Only the store's leader knows any.
+	FailingDisks func(context.Context) map[member.Name]bool
+	Nodes        listers.NodeLister
+	Client       kubernetes.Interface // may write all Nodes
+	Log          *slog.Logger
+}
+
 // diskCheck is the period in which the store's leader compares that taint with what it knows.
 const diskCheck = 5 * time.Second
 
-// taintFailingDisks keeps member.DiskFailsTaint true while this peer leads the store, until ctx ends.
+// Run keeps member.DiskFailsTaint true while this peer leads the store, until ctx ends.
 // The peers concerned cannot write it themselves.
-func (p *peer) taintFailingDisks(ctx context.Context) error {
-	nodes := p.informers.Core().V1().Nodes().Lister()
+func (w DiskTainter) Run(ctx context.Context) error {
 	for sleep.For(ctx, diskCheck) == nil {
-		for name, fails := range p.store.FailingDisks(ctx) {
-			node, err := nodes.Get(string(name))
+		for name, fails := range w.FailingDisks(ctx) {
+			node, err := w.Nodes.Get(string(name))
 			if err != nil {
 				continue // it runs no pods
 			}
 			if next := withDiskTaint(node, fails); next != node {
-				if err := p.updateNode(ctx, next); err != nil && ctx.Err() == nil {
-					p.log.WarnContext(ctx, "a node's taint does not say how its disk is, trying again", "node", name, "err", err)
+				if _, err := w.Client.CoreV1().Nodes().Update(ctx, next, metav1.UpdateOptions{}); err != nil && ctx.Err() == nil {
+					w.Log.WarnContext(ctx, "a node's taint does not say how its disk is, trying again", "node", name, "err", err)
 				}
 			}
 		}
@@ -48,16 +57,4 @@ func withDiskTaint(node *corev1.Node, want bool) *corev1.Node {
 		node.Spec.Taints = append(node.Spec.Taints, corev1.Taint{Key: member.DiskFailsTaint, Effect: corev1.TaintEffectNoSchedule})
 	}
 	return node
-}
-
-// updateNode writes any peer's Node, which the client of this peer's own node may not.
-func (p *peer) updateNode(ctx context.Context, node *corev1.Node) error {
-	client, err := kubernetes.NewForConfig(p.api.ClientConfig(selfUser))
-	if err == nil {
-		_, err = client.CoreV1().Nodes().Update(ctx, node, metav1.UpdateOptions{})
-	}
-	if err != nil {
-		return fmt.Errorf("update node: %w", err)
-	}
-	return nil
 }

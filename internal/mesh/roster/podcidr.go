@@ -1,4 +1,4 @@
-package daemon
+package roster
 
 import (
 	"context"
@@ -15,16 +15,16 @@ import (
 )
 
 const (
-	// podCIDRSetting is the joiner's own ranges in the bundle's settings.
-	podCIDRSetting = "pod-cidr"
-	// podCIDRKeys are one key for each taken slot, its value the peer's name.
-	podCIDRKeys = "/skein/podcidr/"
+	// PodCIDRSetting is the joiner's own ranges in the bundle's settings.
+	PodCIDRSetting = "pod-cidr"
+	// PodCIDRKeys are one key for each taken slot, its value the peer's name.
+	PodCIDRKeys = "/skein/podcidr/"
 )
 
 var errCIDRsExhausted = errors.New("all pod ranges of the cluster are taken")
 
-// nthPodCIDRs is slot n of each cluster range.
-func nthPodCIDRs(cluster []netip.Prefix, n uint64) ([]netip.Prefix, error) {
+// NthPodCIDRs is slot n of each cluster range.
+func NthPodCIDRs(cluster []netip.Prefix, n uint64) ([]netip.Prefix, error) {
 	var out []netip.Prefix
 	for _, c := range cluster {
 		p, err := nthSubnet(c.Masked(), podPrefix(c.Addr()), n)
@@ -63,23 +63,23 @@ func findSlot(cluster, used []netip.Prefix) uint64 {
 	return (head(used[0].Addr()) - head(cluster[0].Masked().Addr())) >> (64 - podPrefix(cluster[0].Addr()))
 }
 
-// claimPodCIDRs takes a slot of the cluster's pod ranges for name, or returns the one
+// ClaimPodCIDRs takes a slot of the cluster's pod ranges for name, or returns the one
 // name has: that of the ranges in used if it is free, else the first that is. The claim
 // is a guarded key, so that no two peers get the same however they race.
-func claimPodCIDRs(ctx context.Context, s store.Store, cluster []netip.Prefix, name member.Name, used ...netip.Prefix) ([]netip.Prefix, error) {
+func ClaimPodCIDRs(ctx context.Context, s store.Store, cluster []netip.Prefix, name member.Name, used ...netip.Prefix) ([]netip.Prefix, error) {
 	for {
 		view, err := s.Current(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("claim pod range: %w", err)
 		}
 		taken := map[uint64]bool{}
-		for e := range view.Ascend(podCIDRKeys, podCIDRKeys) {
-			slot, err := strconv.ParseUint(strings.TrimPrefix(e.Key, podCIDRKeys), 10, 64)
+		for e := range view.Ascend(PodCIDRKeys, PodCIDRKeys) {
+			slot, err := strconv.ParseUint(strings.TrimPrefix(e.Key, PodCIDRKeys), 10, 64)
 			if err != nil {
 				continue
 			}
 			if string(e.Value) == string(name) {
-				return nthPodCIDRs(cluster, slot)
+				return NthPodCIDRs(cluster, slot)
 			}
 			taken[slot] = true
 		}
@@ -90,11 +90,11 @@ func claimPodCIDRs(ctx context.Context, s store.Store, cluster []netip.Prefix, n
 		for taken[slot] {
 			slot++
 		}
-		ranges, err := nthPodCIDRs(cluster, slot)
+		ranges, err := NthPodCIDRs(cluster, slot)
 		if err != nil {
 			return nil, err
 		}
-		key := podCIDRKeys + strconv.FormatUint(slot, 10)
+		key := PodCIDRKeys + strconv.FormatUint(slot, 10)
 		result, err := s.Propose(ctx, store.Txn{
 			Compare: []store.Compare{{Key: key}},
 			Ops:     []store.Op{{Key: key, Value: []byte(name)}},
@@ -108,9 +108,9 @@ func claimPodCIDRs(ctx context.Context, s store.Store, cluster []netip.Prefix, n
 	}
 }
 
-// releasePodCIDRs gives back the slot of a peer that has left.
-func releasePodCIDRs(ctx context.Context, s store.Store, name member.Name) error {
-	for e := range s.Local().Ascend(podCIDRKeys, podCIDRKeys) {
+// ReleasePodCIDRs gives back the slot of a peer that has left.
+func ReleasePodCIDRs(ctx context.Context, s store.Store, name member.Name) error {
+	for e := range s.Local().Ascend(PodCIDRKeys, PodCIDRKeys) {
 		if string(e.Value) != string(name) {
 			continue
 		}
@@ -124,7 +124,8 @@ func releasePodCIDRs(ctx context.Context, s store.Store, name member.Name) error
 	return nil
 }
 
-func parsePrefixes(text string) ([]netip.Prefix, error) {
+// ParsePrefixes reads the value of [PodCIDRSetting].
+func ParsePrefixes(text string) ([]netip.Prefix, error) {
 	var out []netip.Prefix
 	for one := range strings.SplitSeq(text, ",") {
 		p, err := netip.ParsePrefix(one)
@@ -134,4 +135,13 @@ func parsePrefixes(text string) ([]netip.Prefix, error) {
 		out = append(out, p)
 	}
 	return out, nil
+}
+
+// podPrefix returns the prefix length of a peer's pod range: /24 with 256 addresses for
+// IPv4, /64 for IPv6.
+func podPrefix(a netip.Addr) int {
+	if a.Is4() {
+		return 24
+	}
+	return 64
 }

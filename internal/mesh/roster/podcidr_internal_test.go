@@ -1,4 +1,4 @@
-package daemon
+package roster
 
 import (
 	"errors"
@@ -18,7 +18,7 @@ func TestPodRangesAreTheNthPartOfTheClusterRange(t *testing.T) {
 		{"fd00:10:244::/48", 1, "fd00:10:244:1::/64"},
 		{"10.9.9.0/24", 0, "10.9.9.0/24"},
 	} {
-		got, err := nthPodCIDRs([]netip.Prefix{netip.MustParsePrefix(row.cluster)}, row.n)
+		got, err := NthPodCIDRs([]netip.Prefix{netip.MustParsePrefix(row.cluster)}, row.n)
 		if err != nil || got[0].String() != row.want {
 			t.Errorf("%s slot %d: got %v, %v, want %s", row.cluster, row.n, got, err, row.want)
 		}
@@ -27,7 +27,7 @@ func TestPodRangesAreTheNthPartOfTheClusterRange(t *testing.T) {
 
 func TestPodRangesEnd(t *testing.T) {
 	for cluster, n := range map[string]uint64{"10.244.0.0/16": 256, "10.9.9.0/24": 1, "10.9.9.0/26": 0} {
-		if got, err := nthPodCIDRs([]netip.Prefix{netip.MustParsePrefix(cluster)}, n); !errors.Is(err, errCIDRsExhausted) {
+		if got, err := NthPodCIDRs([]netip.Prefix{netip.MustParsePrefix(cluster)}, n); !errors.Is(err, errCIDRsExhausted) {
 			t.Errorf("%s slot %d: got %v, %v, want exhausted", cluster, n, got, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package daemon
+package roster
 
 import (
 	"encoding/json"
@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/member"
@@ -28,12 +29,12 @@ func TestAServerIsReplacedOnlyWhenTheMeshHasNoRecordOfIt(t *testing.T) {
 		}
 	}))
 	defer api.Close()
-	client, err := newPeerClient(&rest.Config{Host: api.URL})
+	client, err := NewClient(&rest.Config{Host: api.URL})
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &membership{store: storetest.New(t), client: client}
-	self := m.store.ServerID()
+	m := New(Config{Store: storetest.New(t), Client: client})
+	self := m.config.Store.ServerID()
 
 	recorded.Items = []v1alpha1.Peer{{Spec: v1alpha1.PeerSpec{ServerID: string(self)}}} // it has no address
 	if gone, err := m.findReplaced(t.Context(), nil); err != nil || len(gone) > 0 {
@@ -50,4 +51,41 @@ func TestAServerIsReplacedOnlyWhenTheMeshHasNoRecordOfIt(t *testing.T) {
 	if gone, err := m.findReplaced(t.Context(), map[member.ServerID]string{self: ""}); err != nil || len(gone) > 0 {
 		t.Errorf("a server that this peer knows: %v, %v", gone, err)
 	}
+}
+
+func TestAPeerLeavesOnlyWhenItsRecordSaysSoOrHasGone(t *testing.T) {
+	m := New(Config{Store: storetest.New(t)})
+	record := &v1alpha1.Peer{
+		ObjectMeta: metav1.ObjectMeta{Name: "p1"},
+		Spec:       v1alpha1.PeerSpec{ServerID: "of its data before the loss", Addresses: []string{"192.0.2.1"}, Leaving: true},
+	}
+	store := m.records.GetStore()
+	check := func(rule string, want bool) {
+		t.Helper()
+		if got := m.IsLeaving(); got != want {
+			t.Errorf("%s: leaves %t", rule, got)
+		}
+	}
+	check("an empty replica", false)
+	if err := store.Add(record); err != nil {
+		t.Fatal(err)
+	}
+	check("a record of another life", false)
+	own := record.DeepCopy()
+	own.Spec.ServerID, own.Spec.Leaving = string(m.config.Store.ServerID()), false
+	if err := store.Update(own); err != nil {
+		t.Fatal(err)
+	}
+	check("on record", false)
+	leaving := own.DeepCopy()
+	leaving.Spec.Leaving = true
+	if err := store.Update(leaving); err != nil {
+		t.Fatal(err)
+	}
+	check("its record says so", true)
+	m.wasRecorded.Store(true)
+	if err := store.Delete(leaving); err != nil {
+		t.Fatal(err)
+	}
+	check("its record has gone", true)
 }

@@ -1,4 +1,4 @@
-package daemon
+package snapshot
 
 import (
 	"encoding/json"
@@ -11,18 +11,12 @@ import (
 	"skein.dev/skein/backup/undo"
 )
 
-// PastRevisionPath answers GET with a [PastRevision].
-const PastRevisionPath = undo.PastRevisionPath
-
-// PastRevision is the resource version at which lists show what there was at a past time.
-type PastRevision = undo.PastRevision
-
-// pastRevisionServer serves PastRevisionPath.
-type pastRevisionServer struct {
-	revisionBefore func(ago time.Duration) (store.Revision, error)
+// PastRevisionServer serves undo.PastRevisionPath.
+type PastRevisionServer struct {
+	RevisionBefore func(ago time.Duration) (store.Revision, error)
 }
 
-func (s pastRevisionServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s PastRevisionServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	ago, err := time.ParseDuration(query.Get("ago"))
 	if at, bad := time.Parse(time.RFC3339, query.Get("at")); bad == nil {
@@ -32,7 +26,7 @@ func (s pastRevisionServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "want a past time: a duration such as 3m, or a time such as 2026-02-03T04:05:06Z", http.StatusBadRequest)
 		return
 	}
-	revision, err := s.revisionBefore(ago)
+	revision, err := s.RevisionBefore(ago)
 	switch {
 	case errors.Is(err, store.ErrCompacted):
 		http.Error(w, "the mesh does not know what there was then", http.StatusGone)
@@ -40,6 +34,6 @@ func (s pastRevisionServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	default:
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(PastRevision{ResourceVersion: strconv.FormatInt(int64(revision), 10)}) // the client has gone
+		_ = json.NewEncoder(w).Encode(undo.PastRevision{ResourceVersion: strconv.FormatInt(int64(revision), 10)}) // the client has gone
 	}
 }

@@ -1,4 +1,4 @@
-package daemon
+package snapshot
 
 import (
 	"bytes"
@@ -16,6 +16,8 @@ import (
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/apiserver/stored"
 	"skein.dev/skein/backup/fields"
+	"skein.dev/skein/internal/backupfile"
+	"skein.dev/skein/internal/mesh/keys"
 	"skein.dev/skein/raftstore"
 )
 
@@ -23,7 +25,7 @@ import (
 type BackupState struct{ objects *stored.State }
 
 // ReadState reads the state that follows the head b of a backup.
-func (b *Backup) ReadState(ctx context.Context, state io.Reader) (*BackupState, error) {
+func ReadState(ctx context.Context, b *backupfile.Head, state io.Reader) (*BackupState, error) {
 	view, err := raftstore.ReadState(state)
 	if err != nil {
 		return nil, fmt.Errorf("read the state of the backup: %w", err)
@@ -32,7 +34,7 @@ func (b *Backup) ReadState(ctx context.Context, state io.Reader) (*BackupState, 
 	if err != nil {
 		return nil, fmt.Errorf("read the keys of the backup: %w", err)
 	}
-	objects, err := stored.New(ctx, view, sealingKeys(keyring))
+	objects, err := stored.New(ctx, view, keys.SealingKeys(keyring))
 	return &BackupState{objects}, err
 }
 

@@ -1,4 +1,4 @@
-package daemon
+package trial
 
 import (
 	"context"
@@ -7,13 +7,9 @@ import (
 	"fmt"
 	"time"
 
-	"k8s.io/client-go/kubernetes"
-
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
-	"skein.dev/skein/api/sleep"
-	"skein.dev/skein/api/status"
 	"skein.dev/skein/api/store"
 )
 
@@ -21,12 +17,12 @@ import (
 // the same time, each one peer after the other: together they would restart two, and end a quorum.
 const upgradeTurnKey = "/skein/upgrade-turn"
 
-// upgradeTurn is the right of a peer to restart for an upgrade. One has it at a time.
-type upgradeTurn struct {
-	store store.Store
-	self  member.Name
-	// listPeers returns the records as this replica has them.
-	listPeers func() []*v1alpha1.Peer
+// Turn is the right of a peer to restart for an upgrade. One has it at a time.
+type Turn struct {
+	Store store.Store
+	Self  member.Name
+	// ListPeers returns the records as this replica has them.
+	ListPeers func() []*v1alpha1.Peer
 }
 
 // turnRecord is the value of upgradeTurnKey.
@@ -36,17 +32,20 @@ type turnRecord struct {
 	Until time.Time `json:"until"`
 }
 
+// giveBackWithin bounds the write that ends a turn.
+const giveBackWithin = 5 * time.Second
+
 // turnGrace is what a peer may need beyond its trial: to end, and to start the program before.
 const turnGrace = 90 * time.Second
 
 // takeTurn gives this peer its turn for a trial that takes no longer than within. It fails while
 // another has it, and while a full peer gives up its vote: the others may be just enough then.
-func (t upgradeTurn) takeTurn(ctx context.Context, within time.Duration) error {
-	now, err := t.store.Current(ctx)
+func (t Turn) takeTurn(ctx context.Context, within time.Duration) error {
+	now, err := t.Store.Current(ctx)
 	if err != nil {
 		return fmt.Errorf("look whether another peer is upgraded: %w", err)
 	}
-	for _, p := range t.listPeers() {
+	for _, p := range t.ListPeers() {
 		if p.Spec.Leaving && p.Spec.Class != v1alpha1.Worker {
 			return hint.Add(fmt.Errorf("%s is being taken out of the mesh just now", p.Name),
 				"say it again when that has ended; if that machine is lost, `skein remove "+p.Name+"` ends it")
@@ -55,15 +54,15 @@ func (t upgradeTurn) takeTurn(ctx context.Context, within time.Duration) error {
 	unchanged := store.Compare{Key: upgradeTurnKey}
 	if kv := now.Get(upgradeTurnKey); kv != nil {
 		unchanged.ModRevision = kv.ModRevision
-		if other := readTurn(kv); other.Peer != t.self && time.Now().Before(other.Until) {
+		if other := readTurn(kv); other.Peer != t.Self && time.Now().Before(other.Until) {
 			return hint.Add(fmt.Errorf("%s is trying a program just now: somebody else upgrades the mesh, too", other.Peer), "wait until that has ended, and say it again")
 		}
 	}
-	raw, err := json.Marshal(turnRecord{t.self, time.Now().Add(within + turnGrace).UTC()})
+	raw, err := json.Marshal(turnRecord{t.Self, time.Now().Add(within + turnGrace).UTC()})
 	if err != nil {
 		return fmt.Errorf("encode turn of peer: %w", err)
 	}
-	r, err := t.store.Propose(ctx, store.Txn{Compare: []store.Compare{unchanged}, Ops: []store.Op{{Key: upgradeTurnKey, Value: raw}}})
+	r, err := t.Store.Propose(ctx, store.Txn{Compare: []store.Compare{unchanged}, Ops: []store.Op{{Key: upgradeTurnKey, Value: raw}}})
 	if err != nil {
 		return fmt.Errorf("take turn for an upgrade: %w", err)
 	}
@@ -74,14 +73,14 @@ func (t upgradeTurn) takeTurn(ctx context.Context, within time.Duration) error {
 }
 
 // giveBack ends this peer's turn, if it has it.
-func (t upgradeTurn) giveBack(ctx context.Context) error {
-	kv := t.store.Local().Get(upgradeTurnKey)
-	if kv == nil || readTurn(kv).Peer != t.self {
+func (t Turn) giveBack(ctx context.Context) error {
+	kv := t.Store.Local().Get(upgradeTurnKey)
+	if kv == nil || readTurn(kv).Peer != t.Self {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, renewWithin)
+	ctx, cancel := context.WithTimeout(ctx, giveBackWithin)
 	defer cancel()
-	_, err := t.store.Propose(ctx, store.Txn{
+	_, err := t.Store.Propose(ctx, store.Txn{
 		Compare: []store.Compare{{Key: upgradeTurnKey, ModRevision: kv.ModRevision}},
 		Ops:     []store.Op{{Key: upgradeTurnKey, Delete: true}},
 	})
@@ -91,39 +90,14 @@ func (t upgradeTurn) giveBack(ctx context.Context) error {
 	return nil
 }
 
-// findTurnHolder returns the peer that has the turn, "" if none has.
-func findTurnHolder(view store.View) member.Name {
+// FindTurnHolder returns the peer that has the turn, "" if none has.
+func FindTurnHolder(view store.View) member.Name {
 	if kv := view.Get(upgradeTurnKey); kv != nil {
 		if r := readTurn(kv); time.Now().Before(r.Until) {
 			return r.Peer
 		}
 	}
 	return ""
-}
-
-// checkNoUpgrade refuses to take a machine out of a mesh in which a peer restarts for an upgrade.
-func checkNoUpgrade(m *status.Mesh) error {
-	if m.Upgrading == "" {
-		return nil
-	}
-	return hint.Add(fmt.Errorf("the mesh is being upgraded: %s tries a new program", m.Upgrading),
-		"say this again when `skein upgrade` has ended; if that peer is lost, its turn ends within some minutes")
-}
-
-// waitNoUpgrade waits until no peer restarts for an upgrade. One may have begun while pods were ended.
-func waitNoUpgrade(ctx context.Context, client kubernetes.Interface, say func(string)) error {
-	for first := true; ; first = false {
-		m, err := meshStatus(ctx, client)
-		if err != nil || m.Upgrading == "" {
-			return err
-		}
-		if first {
-			say("waiting for " + m.Upgrading + ", which restarts for an upgrade")
-		}
-		if sleep.For(ctx, helpPause) != nil {
-			return checkNoUpgrade(m)
-		}
-	}
 }
 
 // readTurn returns the zero record for one that cannot be read: it holds up nobody.

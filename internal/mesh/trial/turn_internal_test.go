@@ -1,4 +1,4 @@
-package daemon
+package trial
 
 import (
 	"strings"
@@ -6,15 +6,15 @@ import (
 	"time"
 
 	"skein.dev/skein/api/mesh/v1alpha1"
-	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/raftstore/storetest"
 )
 
 func TestPeersTryProgramsOneAtATimeWhoeverAsksThem(t *testing.T) {
 	s, ctx := storetest.New(t), t.Context()
-	third := newPeer("p3", v1alpha1.PeerSpec{Class: v1alpha1.Full})
+	third := roster.NewPeer("p3", v1alpha1.PeerSpec{Class: v1alpha1.Full})
 	peers := func() []*v1alpha1.Peer { return []*v1alpha1.Peer{third} }
-	one, other := upgradeTurn{s, "p1", peers}, upgradeTurn{s, "p2", peers}
+	one, other := Turn{s, "p1", peers}, Turn{s, "p2", peers}
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -33,18 +33,16 @@ func TestPeersTryProgramsOneAtATimeWhoeverAsksThem(t *testing.T) {
 	must(one.giveBack(ctx))
 	must(one.giveBack(ctx))
 	must(other.takeTurn(ctx, -time.Hour)) // it never came back
-	mayLeave := func() error {
-		there := &status.Mesh{Quorum: true, Upgrading: string(findTurnHolder(s.Local()))}
-		return (&Surroundings{Name: "p3", Others: []string{"p1", "p2"}, There: there}).CanLeave()
+	if holder := FindTurnHolder(s.Local()); holder != "" {
+		t.Errorf("%s still has the turn", holder)
 	}
-	must(mayLeave())
 	third.Spec.Leaving = true
 	if err := one.takeTurn(ctx, time.Minute); err == nil || !strings.Contains(err.Error(), "p3 is being taken out") {
 		t.Errorf("a peer restarts while another gives up its vote: %v", err)
 	}
 	third.Spec.Leaving = false
 	must(one.takeTurn(ctx, time.Minute))
-	if err := mayLeave(); err == nil || !strings.Contains(err.Error(), "p1 tries a new program") {
-		t.Errorf("a peer may leave while another restarts: %v", err)
+	if holder := FindTurnHolder(s.Local()); holder != "p1" {
+		t.Errorf("%q has the turn, want p1", holder)
 	}
 }

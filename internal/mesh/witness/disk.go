@@ -1,4 +1,4 @@
-package daemon
+package witness
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/join"
 	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore"
 )
@@ -61,7 +62,7 @@ func (s witnessState) write(dataDir string) error {
 // joinMesh has the mesh at c.Address admit the witness. The key is on the disk before the mesh hears
 // of it, so that a join that was cut off can be repeated; the log is made before the state says that
 // it has joined, so that from then on a missing log is a lost one.
-func (s *witnessState) joinMesh(ctx context.Context, c WitnessConfig) error {
+func (s *witnessState) joinMesh(ctx context.Context, c Config) error {
 	if c.Address == "" {
 		return hint.Add(fmt.Errorf("data directory %s: it holds no witness", c.DataDir), "`skein witness ADDRESS --token-file FILE` joins a mesh")
 	}
@@ -79,7 +80,7 @@ func (s *witnessState) joinMesh(ctx context.Context, c WitnessConfig) error {
 	if !token.Witness { // before it is sent: it may be worth all keys
 		return hint.Add(errors.New("the token is not a witness's"), "`skein token create --witness` makes one")
 	}
-	if _, err := reachPeer(ctx, c.Address); err != nil {
+	if _, err := join.ReachPeer(ctx, c.Address); err != nil {
 		return err
 	}
 	if s.Name != c.Name {
@@ -100,7 +101,7 @@ func (s *witnessState) joinMesh(ctx context.Context, c WitnessConfig) error {
 	}
 	req := identity.WitnessRequest{Name: s.Name, Fingerprint: fingerprint}
 	if err := link.Post(ctx, c.Address, token.CAHash, identity.WitnessJoinPath, token.String(), req, &s.Mesh); err != nil {
-		return fmt.Errorf("join %s: %w", c.Address, explainJoinError(err))
+		return fmt.Errorf("join %s: %w", c.Address, join.ExplainError(err))
 	}
 	s.Token, s.Address = token.ID, c.Address
 	return s.write(c.DataDir)
@@ -109,7 +110,7 @@ func (s *witnessState) joinMesh(ctx context.Context, c WitnessConfig) error {
 var errOtherToken = errors.New("this witness has joined already, with another token")
 
 // prepareStart returns why a witness that has joined cannot run as c says, and keeps c's address.
-func (s *witnessState) prepareStart(c WitnessConfig) error {
+func (s *witnessState) prepareStart(c Config) error {
 	if s.Mesh.Removed {
 		return errWitnessRemoved
 	}

@@ -1,10 +1,9 @@
-package daemon
+package witness
 
 import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -22,12 +21,14 @@ import (
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/mesh/join"
+	"skein.dev/skein/internal/mesh/wire"
 	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore"
 )
 
-// WitnessConfig configures a witness.
-type WitnessConfig struct {
+// Config configures a witness.
+type Config struct {
 	// DataDir holds its key and its log. Required.
 	DataDir string
 	// Address is where a full peer is, as people write it: needed to join, later only if all full
@@ -58,16 +59,16 @@ type witness struct {
 	state witnessState
 }
 
-// RunWitness runs the witness in c.DataDir until ctx ends, and first joins a mesh if there is none.
-// Its log goes to out. It needs no privileges. Starting it again mends no error that has
-// guard.ExitConfig as its [ExitCode].
-func RunWitness(ctx context.Context, c WitnessConfig, out io.Writer) (err error) {
+// Run runs the witness in c.DataDir until ctx ends, and first joins a mesh if there is none.
+// Its log goes to out. It needs no privileges. Starting it again repairs no error for which
+// parts.IsFatal is true.
+func Run(ctx context.Context, c Config, out io.Writer) (err error) {
 	w := &witness{dataDir: c.DataDir, tunnels: link.NewTunnels(link.Raft, link.Peer), changed: make(chan struct{}, 1)}
 	if w.log, err = parts.NewLogger(out, c.LogLevel); err != nil {
 		return parts.Fatal(err)
 	}
 	if c.Address != "" {
-		if c.Address, err = parseJoinAddress(c.Address); err != nil {
+		if c.Address, err = join.ParseAddress(c.Address); err != nil {
 			return parts.Fatal(err)
 		}
 	}
@@ -107,7 +108,7 @@ func (w *witness) run(ctx context.Context) error {
 		return err
 	}
 	w.log.InfoContext(ctx, "witness starts", "witness", w.state.Name)
-	err = parts.Run(ctx, w.log, []Part{
+	err = parts.Run(ctx, w.log, []parts.Part{
 		{Name: "tunnels", Run: w.keepTunnels}, // the store may hand over through them when it stops
 		{Name: "store", Run: s.Run},
 	})
@@ -166,9 +167,16 @@ func (w *witness) keepTunnels(ctx context.Context) error {
 	}
 }
 
-// witnessRedial is the longest pause between two attempts to reach a peer: one that comes back may
-// have no quorum until then.
-const witnessRedial = 2 * time.Second
+const (
+	// The pauses between two attempts to reach a peer. The longest is short: a peer that comes back may
+	// have no quorum until then.
+	firstRedial   = 50 * time.Millisecond
+	witnessRedial = 2 * time.Second
+	// dialWithin bounds one attempt.
+	dialWithin = 5 * time.Second
+	// maxGreeting bounds what a full peer says first.
+	maxGreeting = 1 << 20
+)
 
 // keepTunnel connects to p again and again until ctx ends. Its only error is errWitnessRemoved.
 func (w *witness) keepTunnel(ctx context.Context, p identity.PeerAddress) error {
@@ -176,7 +184,7 @@ func (w *witness) keepTunnel(ctx context.Context, p identity.PeerAddress) error 
 	if slices.ContainsFunc(w.listPeers(), func(other identity.PeerAddress) bool { return other.Address == w.given }) {
 		addresses = addresses[:1] // if that peer is dead, to ask there would only hold this one up
 	}
-	for wait, warned := time.Duration(0), false; sleep.For(ctx, wait) == nil; wait = min(max(2*wait, firstReconnect/4), witnessRedial) {
+	for wait, warned := time.Duration(0), false; sleep.For(ctx, wait) == nil; wait = min(max(2*wait, firstRedial), witnessRedial) {
 		c, err := w.connectTo(ctx, p.Fingerprint, addresses[0])
 		switch {
 		case errors.Is(err, errWitnessRemoved):
@@ -213,7 +221,7 @@ func (w *witness) connectTo(ctx context.Context, fingerprint, address string) (*
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, reachWithin)
+	ctx, cancel := context.WithTimeout(ctx, dialWithin)
 	defer cancel()
 	c, err := dialer.Dial(ctx, address, link.Witness, "")
 	if err != nil {
@@ -234,14 +242,7 @@ func (w *witness) connectTo(ctx context.Context, fingerprint, address string) (*
 
 // readGreeting reads one line of JSON, and no byte beyond it.
 func readGreeting(c io.Reader) (g identity.WitnessGreeting, err error) {
-	var line []byte
-	for b := []byte{0}; b[0] != '\n' && err == nil; line = append(line, b[0]) {
-		_, err = io.ReadFull(c, b)
-	}
-	if err == nil {
-		err = json.Unmarshal(line, &g)
-	}
-	if err != nil {
+	if err := wire.ReadLine(c, maxGreeting, &g); err != nil {
 		return g, fmt.Errorf("read greeting: %w", err)
 	}
 	return g, nil

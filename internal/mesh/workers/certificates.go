@@ -1,4 +1,4 @@
-package daemon
+package workers
 
 import (
 	"bytes"
@@ -16,20 +16,19 @@ import (
 
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/keys"
 	"skein.dev/skein/link"
 )
 
-// workerCertificates holds a worker's two certificates, which are around its one key, and the
+// Certificates holds a worker's two certificates, which are around its one key, and the
 // authorities by which it checks others. Full peers renew them: one that has expired is
 // enough for that as long as the worker is on record.
-type workerCertificates struct {
-	config  Config
+type Certificates struct {
+	config  datadir.Machine
 	address netip.Addr // by which the machine goes
 	log     *slog.Logger
 	wanted  chan string // the hash of the mesh's authorities, if the worker has others
 	current atomic.Pointer[loadedCertificates]
-	// renewed is told the hash of the authorities if others sign than before.
-	renewed func(string)
 }
 
 type loadedCertificates struct {
@@ -38,16 +37,22 @@ type loadedCertificates struct {
 	client, server tls.Certificate
 }
 
-// loadKeys reads them from the disk.
-func (c *workerCertificates) loadKeys() error {
-	keys, err := c.config.keyringDir().LoadWorker()
+// LoadCertificates reads the certificates of the worker m, which goes by the address, from its disk.
+func LoadCertificates(m datadir.Machine, address netip.Addr, log *slog.Logger) (*Certificates, error) {
+	keys, err := m.Keys().LoadWorker()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return c.useKeys(keys)
+	c := &Certificates{config: m, address: address, log: log, wanted: make(chan string, 1)}
+	return c, c.useKeys(keys)
 }
 
-func (c *workerCertificates) useKeys(keys *identity.WorkerKeys) error {
+// PresentServer returns the certificate of the worker's node API. It is a tls.Config.GetCertificate.
+func (c *Certificates) PresentServer(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	return &c.current.Load().server, nil
+}
+
+func (c *Certificates) useKeys(keys *identity.WorkerKeys) error {
 	l := &loadedCertificates{WorkerKeys: keys}
 	var err error
 	if l.client, err = keys.Pairs[identity.UseWorker].TLS(); err != nil {
@@ -60,27 +65,28 @@ func (c *workerCertificates) useKeys(keys *identity.WorkerKeys) error {
 	return nil
 }
 
-func (c *workerCertificates) keys() *identity.WorkerKeys { return c.current.Load().WorkerKeys }
+// Current returns the worker's key, certificates and authorities as they are now.
+func (c *Certificates) Current() *identity.WorkerKeys { return c.current.Load().WorkerKeys }
 
-// newPool trusts the authority a alone.
-func (c *workerCertificates) newPool(a identity.Authority) *x509.CertPool {
+// NewPool trusts the authority a alone.
+func (c *Certificates) NewPool(a identity.Authority) *x509.CertPool {
 	pool := x509.NewCertPool()
-	pool.AppendCertsFromPEM(c.keys().Authorities[a]) // they were parsed before they were written
+	pool.AppendCertsFromPEM(c.Current().Authorities[a]) // they were parsed before they were written
 	return pool
 }
 
-// asClient returns the TLS configuration towards API servers. By what these say a worker routes
+// AsClient returns the TLS configuration towards API servers. By what these say a worker routes
 // pods' packets and runs images, so the name that is dialed does not do: kubelets may have it, too.
-func (c *workerCertificates) asClient() *tls.Config {
+func (c *Certificates) AsClient() *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, RootCAs: c.newPool(identity.Serving), VerifyConnection: link.VerifyAPIServer,
+		MinVersion: tls.VersionTLS13, RootCAs: c.NewPool(identity.Serving), VerifyConnection: link.VerifyAPIServer,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.current.Load().client, nil },
 	}
 }
 
-// compareAuthorities has the certificates renewed if the mesh has other authorities now.
-func (c *workerCertificates) compareAuthorities(hash string) {
-	if hash == c.keys().HashAuthorities() {
+// CompareAuthorities has the certificates renewed if the mesh has other authorities now.
+func (c *Certificates) CompareAuthorities(hash string) {
+	if hash == c.Current().HashAuthorities() {
 		return
 	}
 	select {
@@ -94,11 +100,11 @@ func (c *workerCertificates) compareAuthorities(hash string) {
 var errAuthorities = errors.New("the mesh has other authorities now")
 
 // Run renews the certificates when they are due, and when the machine has another address,
-// until ctx ends.
-func (c *workerCertificates) Run(ctx context.Context) error {
+// until ctx ends. renewed is told the hash of the authorities if others sign than before.
+func (c *Certificates) Run(ctx context.Context, renewed func(hash string)) error {
 	due, failing := c.isDue() || !c.namesMachine(), false
 	for {
-		before, next := c.keys(), renewCheck
+		before, next := c.Current(), keys.RenewCheck
 		if due {
 			err := c.renewKeys(ctx)
 			if err != nil && !failing { // it is said once
@@ -108,11 +114,11 @@ func (c *workerCertificates) Run(ctx context.Context) error {
 				next = signAgain
 			}
 		}
-		switch now := c.keys(); {
+		switch now := c.Current(); {
 		case !now.TrustsSame(before):
 			return errAuthorities
 		case now.HashAuthorities() != before.HashAuthorities():
-			c.renewed(now.HashAuthorities())
+			renewed(now.HashAuthorities())
 		}
 		select {
 		case <-ctx.Done():
@@ -125,13 +131,13 @@ func (c *workerCertificates) Run(ctx context.Context) error {
 	}
 }
 
-func (c *workerCertificates) isDue() bool {
+func (c *Certificates) isDue() bool {
 	now := c.current.Load()
 	return identity.Due(now.client.Leaf, time.Now()) || identity.Due(now.server.Leaf, time.Now())
 }
 
 // namesMachine reports whether the server's certificate is for this machine's address.
-func (c *workerCertificates) namesMachine() bool {
+func (c *Certificates) namesMachine() bool {
 	return c.current.Load().server.Leaf.VerifyHostname(c.address.String()) == nil
 }
 
@@ -143,8 +149,8 @@ const (
 )
 
 // renewKeys has a full peer sign new certificates around the same key.
-func (c *workerCertificates) renewKeys(ctx context.Context) error {
-	own := c.keys().Pairs[identity.UseWorker]
+func (c *Certificates) renewKeys(ctx context.Context) error {
+	own := c.Current().Pairs[identity.UseWorker]
 	requests, err := identity.Requests("", map[identity.Use][]byte{identity.UseWorker: own.Key})
 	if err != nil {
 		return err
@@ -155,7 +161,7 @@ func (c *workerCertificates) renewKeys(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, signWithin)
 	defer cancel()
-	resp, err := askAsWorker(ctx, c.asClient(), http.MethodPost, ownAPI(c.config.Port)+identity.WorkerPath, body)
+	resp, err := askAsWorker(ctx, c.AsClient(), http.MethodPost, OwnAPI(c.config.Port)+identity.WorkerPath, body)
 	if err != nil {
 		return err
 	}
@@ -164,11 +170,11 @@ func (c *workerCertificates) renewKeys(ctx context.Context) error {
 	if err := json.NewDecoder(resp.Body).Decode(&bundle); err != nil {
 		return fmt.Errorf("read new certificates: %w", err)
 	}
-	keys, err := c.config.keyringDir().PutWorker(bundle, own.Key)
+	keys, err := c.config.Keys().PutWorker(bundle, own.Key)
 	if err != nil {
 		return err
 	}
-	if err := datadir.WriteWorkerKubeconfig(c.config.machine(), keys); err != nil {
+	if err := datadir.WriteWorkerKubeconfig(c.config, keys); err != nil {
 		c.log.WarnContext(ctx, "the worker's kubeconfig was not written", "err", err) // the worker does not need it
 	}
 	c.log.InfoContext(ctx, "certificates renewed")
@@ -176,7 +182,7 @@ func (c *workerCertificates) renewKeys(ctx context.Context) error {
 }
 
 // askAsWorker sends a request to a full peer with the worker's certificate. A refusal is a
-// *link.RemoteError, or errRemoved. The body of the response is the caller's to close.
+// *link.RemoteError, or roster.ErrRemoved. The body of the response is the caller's to close.
 func askAsWorker(ctx context.Context, cfg *tls.Config, method, url string, body []byte) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {

@@ -1,4 +1,4 @@
-package daemon
+package workers
 
 import (
 	"crypto/tls"
@@ -17,11 +17,11 @@ func TestAWorkerTakesNoKubeletForAFullPeer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	certs := &workerCertificates{}
+	certs := &Certificates{}
 	certs.current.Store(&loadedCertificates{WorkerKeys: &identity.WorkerKeys{
 		Authorities: map[identity.Authority][]byte{identity.Serving: keyring.CAPEM(identity.Serving)},
 	}})
-	f := &fullPeers{tls: certs.asClient}
+	f := NewFullPeers(FullPeersConfig{TLS: certs.AsClient})
 	m := identity.Machine{Name: "kubernetes", ServerID: "s", Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}}
 	for use, want := range map[identity.Use]string{identity.UseAPIServer: "", identity.UseKubelet: "no API server"} {
 		pair, err := keyring.Issue(use, m, time.Now())
@@ -43,7 +43,7 @@ func TestAWorkerTakesNoKubeletForAFullPeer(t *testing.T) {
 				_ = conn.Close()
 			}
 		}()
-		conn, err := f.dialAddress(t.Context(), l.Addr().String())
+		conn, err := f.dialAt(t.Context(), l.Addr().String())
 		if err == nil {
 			_ = conn.Close()
 		}

@@ -1,8 +1,7 @@
-package daemon
+package workers
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -14,18 +13,16 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/mesh/wire"
 )
 
-// apiForwarder passes the connections of a worker's own port on to the API server of a full
+// Forwarder passes the connections of a worker's own port on to the API server of a full
 // peer, those of the worker's own components too. It does not read them: TLS ends at the full
 // peer, so each client keeps its own rights, and the worker can neither read nor forge what
 // others send.
-type apiForwarder struct {
+type Forwarder struct {
 	listener net.Listener
-	// home returns the full peer to use and its address; it waits until there is one, or ctx
-	// ends.
-	home func(ctx context.Context) (member.ServerID, string, error)
-	log  *slog.Logger
+	log      *slog.Logger
 
 	mu    sync.Mutex // guards the fields below
 	conns map[net.Conn]member.ServerID
@@ -35,48 +32,29 @@ type apiForwarder struct {
 // dialHomeWithin bounds the wait of a client for a full peer.
 const dialHomeWithin = 5 * time.Second
 
-// openForwarder takes the port.
-func openForwarder(ctx context.Context, port int) (net.Listener, error) {
+// OpenForwarder takes the port.
+func OpenForwarder(ctx context.Context, port int, log *slog.Logger) (*Forwarder, error) {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", net.JoinHostPort("", strconv.Itoa(port)))
 	if err != nil {
 		return nil, parts.Fatal(hint.Add(fmt.Errorf("listen on port %d: %w", port, err), "stop what uses it"))
 	}
-	return l, nil
+	return &Forwarder{listener: l, log: log, conns: map[net.Conn]member.ServerID{}}, nil
 }
+
+// HomeFinder returns the full peer to use and its address; it waits until there is one, or ctx ends.
+type HomeFinder func(ctx context.Context) (member.ServerID, string, error)
 
 // Run passes connections on until ctx ends.
-func (f *apiForwarder) Run(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, func() {
-		_ = f.listener.Close()
-		f.closeExcept("")
-	})
-	defer stop()
-	var all sync.WaitGroup
-	defer all.Wait()
-	for {
-		conn, err := f.listener.Accept()
-		switch {
-		case err == nil:
-			all.Go(func() { f.passOn(ctx, conn) })
-		case ctx.Err() != nil:
-			return nil
-		case errors.Is(err, net.ErrClosed):
-			return fmt.Errorf("accept API clients: %w", err)
-		default: // out of files, or the client has gone: both pass
-			f.log.WarnContext(ctx, "accept an API client", "err", err)
-			select {
-			case <-ctx.Done():
-			case <-time.After(50 * time.Millisecond):
-			}
-		}
-	}
+func (f *Forwarder) Run(ctx context.Context, home HomeFinder) error {
+	defer context.AfterFunc(ctx, func() { f.CloseExcept("") })()
+	return wire.Serve(ctx, f.listener, f.log, func(conn net.Conn) { f.passOn(ctx, conn, home) })
 }
 
-func (f *apiForwarder) passOn(ctx context.Context, client net.Conn) {
+func (f *Forwarder) passOn(ctx context.Context, client net.Conn, home HomeFinder) {
 	defer func() { _ = client.Close() }()
 	dialing, cancel := context.WithTimeout(ctx, dialHomeWithin)
 	defer cancel()
-	id, address, err := f.home(dialing)
+	id, address, err := home(dialing)
 	if err != nil {
 		return // the client sees its connection end, and tries again
 	}
@@ -100,9 +78,9 @@ func (f *apiForwarder) passOn(ctx context.Context, client net.Conn) {
 	}
 }
 
-// closeExcept ends all connections but those to the full peer id: their clients connect
+// CloseExcept ends all connections but those to the full peer id: their clients connect
 // again, to another one.
-func (f *apiForwarder) closeExcept(id member.ServerID) {
+func (f *Forwarder) CloseExcept(id member.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.only = id

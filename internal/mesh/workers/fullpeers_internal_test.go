@@ -1,4 +1,4 @@
-package daemon
+package workers
 
 import (
 	"bufio"
@@ -37,10 +37,12 @@ func reportOf(dead member.Name, names ...member.Name) []presence.Peer {
 func TestAWorkerReadsFromAFullPeerThatFollowsALeader(t *testing.T) {
 	var moves []member.ServerID
 	saved := 0
-	f := newFullPeers([]identity.PeerAddress{{Name: "a", ServerID: "server-a"}, {Name: "b", ServerID: "server-b"}})
-	f.name, f.feed, f.log = "w1", &network.Feed{}, slog.New(slog.DiscardHandler)
-	f.moved = func(id member.ServerID) { moves = append(moves, id) }
-	f.save = func([]identity.PeerAddress) error { saved++; return nil }
+	f := NewFullPeers(FullPeersConfig{
+		Name: "w1", Known: []identity.PeerAddress{{Name: "a", ServerID: "server-a"}, {Name: "b", ServerID: "server-b"}},
+		Feed: &network.Feed{}, Log: slog.New(slog.DiscardHandler),
+		Moved: func(id member.ServerID) { moves = append(moves, id) },
+		Save:  func([]identity.PeerAddress) error { saved++; return nil },
+	})
 	say := func(id member.ServerID, connected, following bool, report []presence.Peer) {
 		f.applyChange(t.Context(), func() {
 			p := f.all[id]
@@ -78,7 +80,7 @@ func TestAWorkerReadsFromAFullPeerThatFollowsALeader(t *testing.T) {
 	}
 	say("server-a", false, false, nil)
 	home("server-a", "none answers")
-	if len(f.Peers()) != 4 || len(f.feed.Peers()) != 3 {
+	if len(f.Peers()) != 4 || len(f.config.Feed.Peers()) != 3 {
 		t.Errorf("nobody answers, and the worker has forgotten the mesh: %+v", f.Peers())
 	}
 	if want := []member.ServerID{"server-a", "server-b", "server-a"}; !slices.Equal(moves, want) || saved == 0 {
@@ -88,11 +90,11 @@ func TestAWorkerReadsFromAFullPeerThatFollowsALeader(t *testing.T) {
 
 func TestAClientWaitsForAFullPeerAndNotForever(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFullPeers(nil)
+		f := NewFullPeers(FullPeersConfig{})
 		ctx, cancel := context.WithTimeout(t.Context(), dialHomeWithin)
 		defer cancel()
 		began := time.Now()
-		if _, _, err := f.findHome(ctx); err == nil || time.Since(began) != dialHomeWithin {
+		if _, _, err := f.FindHome(ctx); err == nil || time.Since(began) != dialHomeWithin {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 	})
@@ -125,18 +127,18 @@ func serveName(t *testing.T, name string) string {
 func TestConnectionsEndWhenTheWorkerHasAnotherHome(t *testing.T) {
 	at := map[member.ServerID]string{"a": serveName(t, "a"), "b": serveName(t, "b")}
 	home := make(chan member.ServerID, 2)
-	l, err := openForwarder(t.Context(), 0)
+	f, err := OpenForwarder(t.Context(), 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &apiForwarder{listener: l, log: slog.New(slog.DiscardHandler), conns: map[net.Conn]member.ServerID{}, home: func(context.Context) (member.ServerID, string, error) {
+	findHome := func(context.Context) (member.ServerID, string, error) {
 		id := <-home
 		return id, at[id], nil
-	}}
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- f.Run(ctx) }()
-	_, port, err := net.SplitHostPort(l.Addr().String())
+	go func() { ended <- f.Run(ctx, findHome) }()
+	_, port, err := net.SplitHostPort(f.listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,7 +164,7 @@ func TestConnectionsEndWhenTheWorkerHasAnotherHome(t *testing.T) {
 		}
 		conns = append(conns, conn)
 	}
-	f.closeExcept("b")
+	f.CloseExcept("b")
 	if got := ask(conns[0]); got != "" {
 		t.Errorf("a connection to the old home goes on: %q", got)
 	}

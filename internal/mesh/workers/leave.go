@@ -1,4 +1,4 @@
-package daemon
+package workers
 
 import (
 	"context"
@@ -6,27 +6,31 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"time"
 
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/mesh/leave"
 )
 
-// leaveAsWorker has a full peer take this worker out of the mesh: a worker may not delete its
+// Leave has a full peer take this worker out of the mesh: a worker may not delete its
 // own Node. If the process ends in the middle, the full peer undoes what was done.
-func leaveAsWorker(ctx context.Context, c Config, force bool, say func(string)) error {
+func Leave(ctx context.Context, c datadir.Machine, force bool, say func(string)) error {
 	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
 		return err
 	}
-	certs := &workerCertificates{config: c}
-	if err := certs.loadKeys(); err != nil {
+	certs, err := LoadCertificates(c, netip.Addr{}, nil) // they are not renewed here
+	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, p := range r.Seeds {
-		cfg := certs.asClient()
+		cfg := certs.AsClient()
 		cfg.ServerName = "kubernetes"
 		resp, err := askAsWorker(ctx, cfg, http.MethodDelete, fmt.Sprintf("https://%s%s?force=%t", p.Address, identity.WorkerPath, force), nil)
 		if err != nil {
@@ -61,4 +65,33 @@ func followDeparture(lines *json.Decoder, say func(string)) error {
 		}
 		say(line.Say)
 	}
+}
+
+// workerDeparture is one line of the reply to a DELETE: a step, or how it ended.
+type workerDeparture struct {
+	Say   string   `json:"say,omitempty"`
+	Error string   `json:"error,omitempty"`
+	Hints []string `json:"hints,omitempty"`
+	Done  bool     `json:"done,omitempty"`
+}
+
+// letWorkerGo takes the worker out of the mesh as `skein leave` does for a peer, and tells
+// it each step. If it hangs up before the end, what was done is undone.
+func (s *Server) letWorkerGo(w http.ResponseWriter, r *http.Request, worker *v1alpha1.Peer) {
+	lines, flush := json.NewEncoder(w), http.NewResponseController(w)
+	send := func(line workerDeparture) {
+		_ = lines.Encode(line) // a worker that has gone ends the request's context
+		_ = flush.Flush()
+	}
+	is := member.Find(s.Gossip.Peers(), worker.Name)
+	d := leave.Departure{
+		Name: worker.Name, KubeletRuns: is != nil && (is.State == member.Alive || is.State == member.Suspect),
+		Force: r.URL.Query().Get("force") == "true", Say: func(text string) { send(workerDeparture{Say: text}) },
+	}
+	if err := d.Run(r.Context(), s.Self); err != nil {
+		send(workerDeparture{Error: err.Error(), Hints: hint.Of(err)})
+		return
+	}
+	s.Log.InfoContext(r.Context(), "a worker has left", "worker", worker.Name)
+	send(workerDeparture{Done: true})
 }

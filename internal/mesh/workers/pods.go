@@ -1,4 +1,4 @@
-package daemon
+package workers
 
 import (
 	"encoding/json"
@@ -13,16 +13,18 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/wire"
 )
 
-// workerPodsPath is where workers list and watch all pods as the API serves them at /api/v1/pods,
+// PodsPath is where workers list and watch all pods as the API serves them at /api/v1/pods,
 // reduced to what NetworkPolicies go by: who has which labels and addresses. The right to
 // read pods would show them environment variables and commands of all.
-const workerPodsPath = identity.WorkerPath + "/api/v1/pods"
+const PodsPath = identity.WorkerPath + "/api/v1/pods"
 
-func (s *workerServer) servePods(w http.ResponseWriter, r *http.Request) {
+// ServePods serves [PodsPath].
+func (s *Server) ServePods(w http.ResponseWriter, r *http.Request) {
 	if _, err := s.identifyWorker(r); err != nil {
-		s.writeReply(w, r, nil, err)
+		wire.WriteReply(s.Log, w, r, nil, err)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -34,7 +36,7 @@ func (s *workerServer) servePods(w http.ResponseWriter, r *http.Request) {
 	case opts.Watch:
 		s.watchPods(w, r, opts)
 	default:
-		all, err := s.client.CoreV1().Pods(metav1.NamespaceAll).List(r.Context(), opts)
+		all, err := s.Client.CoreV1().Pods(metav1.NamespaceAll).List(r.Context(), opts)
 		if err != nil {
 			writeAPIError(w, err)
 			return
@@ -48,9 +50,9 @@ func (s *workerServer) servePods(w http.ResponseWriter, r *http.Request) {
 }
 
 // watchPods sends the events until the worker hangs up or is removed, or this daemon stops.
-func (s *workerServer) watchPods(w http.ResponseWriter, r *http.Request, opts metav1.ListOptions) {
-	removed := s.membership.untilRevoked(r.TLS.PeerCertificates[0])
-	events, err := s.client.CoreV1().Pods(metav1.NamespaceAll).Watch(r.Context(), opts)
+func (s *Server) watchPods(w http.ResponseWriter, r *http.Request, opts metav1.ListOptions) {
+	removed := s.Gate.UntilRevoked(r.TLS.PeerCertificates[0])
+	events, err := s.Client.CoreV1().Pods(metav1.NamespaceAll).Watch(r.Context(), opts)
 	if err != nil {
 		writeAPIError(w, err)
 		return

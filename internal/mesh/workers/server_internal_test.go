@@ -1,4 +1,4 @@
-package daemon
+package workers
 
 import (
 	"crypto/tls"
@@ -6,16 +6,32 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"k8s.io/client-go/tools/cache"
-
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/peerid"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/keys"
+	"skein.dev/skein/internal/mesh/roster"
 )
+
+// fixedRoster has records that do not change.
+type fixedRoster struct {
+	Roster
+	peers []*v1alpha1.Peer
+}
+
+func (r fixedRoster) ListPeers() []*v1alpha1.Peer { return r.peers }
+
+func (r fixedRoster) FindPeer(name string) *v1alpha1.Peer {
+	if i := slices.IndexFunc(r.peers, func(p *v1alpha1.Peer) bool { return p.Name == name }); i >= 0 {
+		return r.peers[i]
+	}
+	return nil
+}
 
 // A machine that was off for two years comes back: by its key the mesh knows it.
 func TestAWorkerIsKnownByItsKeyWhateverItsCertificateSays(t *testing.T) {
@@ -47,45 +63,21 @@ func TestAWorkerIsKnownByItsKeyWhateverItsCertificateSays(t *testing.T) {
 			return r, cert.Leaf
 		}
 		own, leaf := show("own")
-		_, other := show("other")
-		m := &membership{records: cache.NewSharedIndexInformer(&cache.ListWatch{}, &v1alpha1.Peer{}, 0, nil)}
-		if err := m.records.GetStore().Add(newPeer("w1", v1alpha1.PeerSpec{
-			Class: v1alpha1.Worker, Addresses: []string{"192.0.2.1"}, Fingerprint: peerid.Fingerprint(leaf),
-		})); err != nil {
-			t.Fatal(err)
-		}
-		s := &workerServer{joinServer: &joinServer{keyring: newLiveKeyring(keyring)}, membership: m}
+		s := NewServer(Config{Keyring: keys.NewKeyring(keyring), Roster: fixedRoster{peers: []*v1alpha1.Peer{
+			roster.NewPeer("w1", v1alpha1.PeerSpec{Class: v1alpha1.Worker, Addresses: []string{"192.0.2.1"}, Fingerprint: peerid.Fingerprint(leaf)}),
+			roster.NewPeer("p1", v1alpha1.PeerSpec{Class: v1alpha1.Full, Addresses: []string{"192.0.2.9"}}),
+		}}})
 		time.Sleep(2 * 365 * 24 * time.Hour)
 		if p, err := s.identifyWorker(own); err != nil || p.Name != "w1" {
 			t.Errorf("an expired certificate: %v, %v", p, err)
 		}
 
-		worker := m.findPeer("w1")
-		if err := m.records.GetStore().Add(newPeer("p1", v1alpha1.PeerSpec{Class: v1alpha1.Full, Addresses: []string{"192.0.2.9"}})); err != nil {
-			t.Fatal(err)
-		}
-		if err := m.checkSource(worker, "192.0.2.7:1234"); err != nil {
+		worker := s.Roster.FindPeer("w1")
+		if err := s.checkSource(worker, "192.0.2.7:1234"); err != nil {
 			t.Errorf("a worker that has moved: %v", err)
 		}
-		if err := m.checkSource(worker, "192.0.2.9:1234"); err == nil {
+		if err := s.checkSource(worker, "192.0.2.9:1234"); err == nil {
 			t.Error("a worker may come from the address of a peer")
 		}
-
-		if !m.isRevoked(leaf) {
-			t.Error("a worker is let in before this peer knows who is on record")
-		}
-		m.setWorkerKeys([]string{peerid.Fingerprint(leaf)})
-		if m.isRevoked(leaf) || !m.isRevoked(other) {
-			t.Error("the certificates of the worker on record and of another with its name are taken for each other")
-		}
-		revoked := m.untilRevoked(leaf)
-		m.setWorkerKeys([]string{peerid.Fingerprint(leaf), "of another"})
-		select {
-		case <-revoked:
-			t.Error("a worker's streams end when another one joins")
-		default:
-		}
-		m.setWorkerKeys(nil)
-		<-revoked // or the streams of a worker that was removed go on
 	})
 }
