@@ -56,9 +56,9 @@ var allowed = map[string][]string{
 // layers are the packages that daemon is made of, the lowest first. Each may import those of the rows
 // before its own, and the services that daemon may. Nobody else but daemon imports them.
 var layers = [][]string{
-	{"internal/host/parts", "internal/host/heap", "internal/host/hostaddr", "internal/host/cgroups", "internal/host/nodeauth", "internal/mesh/wire", "internal/mesh/storewatch"},
+	{"internal/host/parts", "internal/host/heap", "internal/host/hostaddr", "internal/host/cgroups", "internal/host/nodeauth", "internal/host/flagfile", "internal/host/cloudinit", "internal/mesh/wire", "internal/mesh/storewatch"},
 	{"internal/host/datadir", "internal/host/ingressproc"},
-	{"internal/host/agentdirs", "internal/host/preflight", "internal/mesh/roster"},
+	{"internal/host/agentdirs", "internal/host/preflight", "internal/host/launch", "internal/mesh/roster"},
 	{"internal/host/teardown", "internal/mesh/fence", "internal/mesh/keys", "internal/mesh/trial", "internal/mesh/apinames", "internal/mesh/leave"},
 	{"internal/mesh/join", "internal/mesh/workers", "internal/mesh/report", "internal/mesh/snapshot"},
 	{"internal/mesh/recovery", "internal/mesh/witness"},

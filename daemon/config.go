@@ -15,7 +15,9 @@ import (
 
 	"skein.dev/skein/api/fencing"
 	"skein.dev/skein/cloud"
+	"skein.dev/skein/internal/host/cloudinit"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/host/flagfile"
 	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/kubelet/pressure"
@@ -124,13 +126,13 @@ func DefaultConfig() Config {
 // AddFlags binds c's fields to flags, its present values being the defaults.
 // Each is in the group under whose title help lists it.
 func (c *Config) AddFlags(fs *pflag.FlagSet) {
-	addFlagGroup(fs, "This machine", c.addMachineFlags)
-	addFlagGroup(fs, "Addresses and ports", c.addAddressAndPortFlags)
-	addFlagGroup(fs, "Cluster, first peer only", c.addClusterFlags)
-	addFlagGroup(fs, "Pods on this machine", c.addPodFlags)
-	addFlagGroup(fs, "Metrics and logs", c.History.addFlags)
-	addFlagGroup(fs, "Metrics and logs", c.Logs.addFlags)
-	addFlagGroup(fs, "API server", c.addAPIFlags)
+	flagfile.AddGroup(fs, "This machine", c.addMachineFlags)
+	flagfile.AddGroup(fs, "Addresses and ports", c.addAddressAndPortFlags)
+	flagfile.AddGroup(fs, "Cluster, first peer only", c.addClusterFlags)
+	flagfile.AddGroup(fs, "Pods on this machine", c.addPodFlags)
+	flagfile.AddGroup(fs, "Metrics and logs", c.History.addFlags)
+	flagfile.AddGroup(fs, "Metrics and logs", c.Logs.addFlags)
+	flagfile.AddGroup(fs, "API server", c.addAPIFlags)
 }
 
 func (c *Config) addMachineFlags(fs *pflag.FlagSet) {
@@ -153,9 +155,9 @@ func (c *Config) addMachineFlags(fs *pflag.FlagSet) {
 }
 
 func (c *Config) addAddressAndPortFlags(fs *pflag.FlagSet) {
-	fs.Var(textSlice[netip.Addr]{&c.Addresses, netip.ParseAddr, "ip"}, "address", "IP addresses by which peers reach this one, the preferred first (default: found)")
-	fs.Var(textSlice[netip.AddrPort]{&c.Seeds, parseSeed, "ip"}, "peer", "addresses (IP or IP:port) to look for peers at that are not where they were; on one local network they find each other without")
-	fs.Var(textSlice[netip.Prefix]{&c.DNSClients, netip.ParsePrefix, "cidr"}, "dns-clients", "networks whose machines may ask port 53 of this one for the cluster's names, and for no others (default: none)")
+	fs.Var(flagfile.NewList(&c.Addresses, netip.ParseAddr, "ip"), "address", "IP addresses by which peers reach this one, the preferred first (default: found)")
+	fs.Var(flagfile.NewList(&c.Seeds, parseSeed, "ip"), "peer", "addresses (IP or IP:port) to look for peers at that are not where they were; on one local network they find each other without")
+	fs.Var(flagfile.NewList(&c.DNSClients, netip.ParsePrefix, "cidr"), "dns-clients", "networks whose machines may ask port 53 of this one for the cluster's names, and for no others (default: none)")
 	fs.StringSliceVar(&c.TLSSANs, "tls-san", c.TLSSANs, "further DNS names and IP addresses for the API's certificate (subject alternative names); a full peer adds them to the setting tls-san, which all peers follow")
 	fs.IntVar(&c.Port, "port", c.Port, "the one port for API, peers and gossip (TCP and UDP)")
 	fs.IntVar(&c.NodePort, "node-port", c.NodePort, "port of the node API")
@@ -163,8 +165,8 @@ func (c *Config) addAddressAndPortFlags(fs *pflag.FlagSet) {
 }
 
 func (c *Config) addClusterFlags(fs *pflag.FlagSet) {
-	fs.Var(textSlice[netip.Prefix]{&c.ClusterCIDRs, netip.ParsePrefix, "cidr"}, "cluster-cidr", "ranges pods get their addresses from (first peer only)")
-	fs.Var(textSlice[netip.Prefix]{&c.ServiceCIDRs, netip.ParsePrefix, "cidr"}, "service-cidr", "ranges services get their addresses from (first peer only)")
+	fs.Var(flagfile.NewList(&c.ClusterCIDRs, netip.ParsePrefix, "cidr"), "cluster-cidr", "ranges pods get their addresses from (first peer only)")
+	fs.Var(flagfile.NewList(&c.ServiceCIDRs, netip.ParsePrefix, "cidr"), "service-cidr", "ranges services get their addresses from (first peer only)")
 	fs.StringVar(&c.NodePorts, "service-node-port-range", c.NodePorts, "ports that services of type NodePort get (first peer only)")
 	fs.StringVar(&c.ClusterDomain, "cluster-domain", c.ClusterDomain, "domain of the cluster DNS (first peer only)")
 	fs.StringVar(&c.Overlay, "overlay", c.Overlay, "tunnel between the pods of two peers: VXLAN where they are not reached directly (auto), always or never; wireguard encrypts all (first peer only)")
@@ -256,7 +258,7 @@ func (c *Config) Complete() error {
 		c.Addresses, c.foundAddresses = addrs, true
 	}
 	if c.Zone == "" && c.Region == "" {
-		m := readCloudMachine(cloudDataPath)
+		m := cloudinit.Read(cloudinit.DataPath)
 		c.Zone, c.Region = m.Zone, m.Region
 	}
 	for flag, port := range map[string]int{"port": c.Port, "node-port": c.NodePort, "guard-port": c.GuardPort} {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spf13/pflag"
 	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/member"
@@ -15,7 +16,9 @@ import (
 	"skein.dev/skein/controllers"
 	"skein.dev/skein/internal/backupfile"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/host/flagfile"
 	"skein.dev/skein/internal/host/ingressproc"
+	"skein.dev/skein/internal/host/launch"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/host/preflight"
 	"skein.dev/skein/internal/host/teardown"
@@ -251,3 +254,13 @@ type (
 
 // PastRevisionPath answers GET with a [PastRevision].
 const PastRevisionPath = undo.PastRevisionPath
+
+// FlagGroup is the annotation of a flag that holds the title under which help lists it.
+const FlagGroup = flagfile.Group
+
+// LoadFile sets the flags that the file names and the command line did not. Its error joins one for
+// each key that is unknown or has a wrong value.
+func LoadFile(path string, fs *pflag.FlagSet) error { return flagfile.Load(path, fs, FixedFlags()) }
+
+// Launch has the guard's program and configuration, by which a peer is started.
+type Launch = launch.Launch

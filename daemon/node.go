@@ -29,6 +29,7 @@ import (
 	"skein.dev/skein/engine"
 	"skein.dev/skein/ingress"
 	"skein.dev/skein/internal/host/agentdirs"
+	"skein.dev/skein/internal/host/cloudinit"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/internal/host/ingressproc"
@@ -259,7 +260,7 @@ func (n *node) topologyLabels() map[string]string {
 	labels := map[string]string{}
 	for label, value := range map[string]string{
 		corev1.LabelTopologyZone: n.Zone, corev1.LabelTopologyRegion: n.Region,
-		corev1.LabelInstanceTypeStable: readCloudMachine(cloudDataPath).InstanceType,
+		corev1.LabelInstanceTypeStable: cloudinit.Read(cloudinit.DataPath).InstanceType,
 	} {
 		if value != "" {
 			labels[label] = value

@@ -7,24 +7,18 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
-	"net"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/spf13/pflag"
 
 	"skein.dev/skein/api/hint"
-	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/engine"
-	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
-	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
-	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/host/flagfile"
+	"skein.dev/skein/internal/host/launch"
 	"skein.dev/skein/internal/mesh/join"
 	"skein.dev/skein/internal/noproxy"
 )
@@ -63,14 +57,14 @@ func FindPeer(dataDir string) (Config, error) {
 	if err != nil {
 		return c, err
 	}
-	keys, err := readKeys(datadir.ConfigPath(dataDir))
+	keys, err := flagfile.ReadKeys(datadir.ConfigPath(dataDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return c, err
 	}
 	flags := pflag.NewFlagSet("config", pflag.ContinueOnError)
 	c.AddFlags(flags)
 	for _, key := range keys {
-		_ = setFlag(flags, key) // `skein start` says what is wrong with it
+		_ = flagfile.Set(flags, key, FixedFlags()) // `skein start` says what is wrong with it
 	}
 	c.DataDir, c.Name, c.worker = dataDir, string(r.Name), r.Worker
 	if len(c.Addresses) == 0 {
@@ -83,7 +77,7 @@ func FindPeer(dataDir string) (Config, error) {
 // FindDataDir returns where the peer's data are according to the configuration
 // file at path, "" if that does not say.
 func FindDataDir(path string) string {
-	keys, _ := readKeys(path) // `skein start` says what is wrong with it
+	keys, _ := flagfile.ReadKeys(path) // `skein start` says what is wrong with it
 	for _, key := range keys {
 		if key.Key == "data-dir" && len(key.Values) == 1 {
 			return key.Values[0]
@@ -132,7 +126,7 @@ func (c *Config) Preview(flags *pflag.FlagSet) error {
 	}
 	was := pflag.NewFlagSet("config", pflag.ContinueOnError)
 	kept.AddFlags(was)
-	if retypeScalar(c.Name) == kept.Name {
+	if flagfile.RetypeScalar(c.Name) == kept.Name {
 		c.Name = kept.Name // earlier versions made the peer 1 of the file's `name: 01`
 	}
 	reasons := fixedSettings()
@@ -161,129 +155,9 @@ func (c *Config) Preview(flags *pflag.FlagSet) error {
 	return c.checkMove(kept)
 }
 
-// Launch has the guard's program and configuration, by which a peer is started.
-type Launch struct {
-	Guard  string       // the guard's program
-	Config guard.Config // what it is told
-}
-
-// Prepare makes ready what the guard of the peer starts, with exe as the
-// skein program: programs, directories, containerd's configuration. It may
-// run while an older peer does.
-func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
-	if err := datadir.CheckMember(c.DataDir, member.Name(c.Name)); err != nil {
-		return nil, err
-	}
-	for _, dir := range []string{c.DataDir, c.StateDir} {
-		if err := datadir.MakePrivate(dir); err != nil {
-			return nil, err
-		}
-	}
-	_ = os.Remove(filepath.Join(c.StateDir, parts.FailuresFile)) // of an earlier daemon; there may be none
-	e, err := newEngine(c, exe, nil)
-	if err != nil {
-		return nil, err
-	}
-	if err := programs.Unpack(e.ProgramsDir()); err != nil {
-		return nil, err
-	}
-	keys, own := c.keyringDir(), identity.UsePeer
-	if c.worker {
-		own = identity.UseWorkerServer
-	}
-	l := &Launch{
-		Guard: filepath.Join(e.ProgramsDir(), programs.Guard),
-		Config: guard.Config{
-			StateDir: c.StateDir,
-			Daemon: guard.Command{
-				Path: exe, Argv: []string{"skein", "daemon", "--data-dir", c.DataDir},
-				Env: disableProfiling(filterEnv(os.Environ())), Log: filepath.Join(c.DataDir, datadir.LogFile), Cgroup: c.CgroupParent + "/daemon",
-			},
-			Listen: net.JoinHostPort("", strconv.Itoa(c.GuardPort)),
-			Cert:   keys.Path(own), Key: keys.Path(own), Pool: keys.CAPath(identity.Peers),
-			Incarnation: filepath.Join(c.StateDir, datadir.IncarnationFile),
-			Cgroup:      c.CgroupParent + "/guard",
-		},
-	}
-	if c.APIOnly() {
-		// No pods to keep apart from: it stays in the cgroup it was started in.
-		l.Config.Cgroup, l.Config.Daemon.Cgroup = "", ""
-		return l, nil
-	}
-	if err := l.standBy(c, exe); err != nil {
-		return nil, err
-	}
-	l.Config.Watchdog = &guard.Command{
-		Path: l.Guard, Argv: []string{programs.Guard, guard.WatchdogArg, filepath.Join(c.StateDir, datadir.GuardFile)},
-		Env: []string{}, Cgroup: c.CgroupParent + "/watchdog",
-	}
-	if e.Embedded() {
-		if err := e.Prepare(ctx); err != nil {
-			return nil, err
-		}
-		p := e.Process()
-		l.Config.Engine = &guard.Command{
-			Path: p.Path, Argv: p.Argv, Env: describeOwnNetwork(c.sharedSettings()).ExtendEnv(p.Env),
-			Log: filepath.Join(c.DataDir, "containerd.log"), Cgroup: c.CgroupParent + "/engine",
-		}
-	}
-	return l, nil
-}
-
 // describeOwnNetwork returns what neither the daemon nor containerd may ask an HTTP proxy for.
 func describeOwnNetwork(s datadir.Settings) noproxy.Cluster {
 	return noproxy.Cluster{Domain: s.ClusterDomain, Ranges: slices.Concat(s.ClusterCIDRs, s.ServiceCIDRs)}
-}
-
-// standBy has the guard keep the cluster DNS answering while the daemon is away.
-func (l *Launch) standBy(c Config, exe string) error {
-	r, err := datadir.LoadRecord(c.DataDir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil // no peer yet: its addresses are not known
-	}
-	if err != nil {
-		return err
-	}
-	l.Config.Sockets = dnsSockets(settings{r.Settings})
-	l.Config.Standby = &guard.Command{
-		Path: exe, Argv: []string{"skein", "standby", "--data-dir", c.DataDir},
-		Env: l.Config.Daemon.Env, Log: filepath.Join(c.DataDir, datadir.StandbyLog), Cgroup: c.CgroupParent + "/standby",
-	}
-	return nil
-}
-
-// filterEnv returns the variables of env that the daemon gets: PATH and the like, proxies,
-// locale, and those of the Go runtime. The others may be secrets of the user's shell.
-func filterEnv(env []string) []string {
-	return slices.DeleteFunc(slices.Clone(env), func(kv string) bool {
-		name, _, _ := strings.Cut(kv, "=")
-		switch upper := strings.ToUpper(name); {
-		case slices.Contains([]string{"PATH", "HOME", "LANG", "TZ", "TMPDIR", "SSL_CERT_FILE", "SSL_CERT_DIR"}, name):
-			return false
-		case strings.HasSuffix(upper, "_PROXY"), strings.HasPrefix(name, "LC_"), strings.HasPrefix(name, "GO"):
-			return false
-		}
-		return true
-	})
-}
-
-// disableProfiling returns env with heap profiling off, unless it says something of
-// that: the runtime keeps a table of 1.5 MiB for it from the first allocations
-// on. The API server turns it on when somebody asks for a heap profile.
-func disableProfiling(env []string) []string {
-	const debug, off = "GODEBUG=", "memprofilerate=0"
-	out := slices.Clone(env)
-	for i, e := range out {
-		if rest, ok := strings.CutPrefix(e, debug); ok {
-			if rest != "" && !strings.Contains(rest, "memprofilerate=") {
-				out[i] = debug + rest + "," + off
-			} else if rest == "" {
-				out[i] = debug + off
-			}
-			return out
-		}
-	}
-	return append(out, debug+off)
 }
 
 // newEngine is the peer's container engine; log may be nil.
@@ -301,4 +175,15 @@ func ContainerEngine(c Config) (*engine.Engine, error) {
 		return nil, errNoEngine
 	}
 	return newEngine(c, "", nil)
+}
+
+// Prepare makes ready what the guard of the peer starts, with exe as the skein program: programs,
+// directories, containerd's configuration. It may run while an older peer does.
+func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
+	return launch.Prepare(ctx, launch.Config{
+		Machine: c.machine(), Program: exe, Worker: c.worker, GuardPort: c.GuardPort, CgroupParent: c.CgroupParent,
+		NoProxy:     describeOwnNetwork(c.sharedSettings()),
+		NewEngine:   func() (*engine.Engine, error) { return newEngine(c, exe, nil) },
+		ListSockets: func(s datadir.Settings) []guard.Socket { return dnsSockets(settings{s}) },
+	})
 }

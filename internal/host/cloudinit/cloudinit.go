@@ -1,4 +1,4 @@
-package daemon
+package cloudinit
 
 import (
 	"encoding/json"
@@ -7,17 +7,17 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// cloudDataPath is where cloud-init keeps what the cloud says of this machine.
-const cloudDataPath = "/run/cloud-init/instance-data.json"
+// DataPath is where cloud-init keeps what the cloud says of this machine.
+const DataPath = "/run/cloud-init/instance-data.json"
 
-// cloudMachine is this machine as its cloud has it. What is unknown is empty.
-type cloudMachine struct{ Zone, Region, InstanceType string }
+// Machine is this machine as its cloud has it. What is unknown is empty.
+type Machine struct{ Zone, Region, InstanceType string }
 
-// readCloudMachine reads cloud-init's file. Machines without it are in no cloud.
-func readCloudMachine(path string) cloudMachine {
+// Read reads cloud-init's file. Machines without it are in no cloud.
+func Read(path string) Machine {
 	b, err := os.ReadFile(path)
 	if err != nil {
-		return cloudMachine{}
+		return Machine{}
 	}
 	type metadata struct {
 		InstanceType string `json:"instance-type"`
@@ -33,9 +33,9 @@ func readCloudMachine(path string) cloudMachine {
 		} `json:"ds"`
 	}
 	if json.Unmarshal(b, &data) != nil {
-		return cloudMachine{}
+		return Machine{}
 	}
-	m := cloudMachine{Zone: data.V1.Zone, Region: data.V1.Region, InstanceType: data.DS.Own.InstanceType}
+	m := Machine{Zone: data.V1.Zone, Region: data.V1.Region, InstanceType: data.DS.Own.InstanceType}
 	if m.InstanceType == "" {
 		m.InstanceType = data.DS.EC2.InstanceType
 	}

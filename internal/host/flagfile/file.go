@@ -1,4 +1,4 @@
-package daemon
+package flagfile
 
 import (
 	"errors"
@@ -17,10 +17,10 @@ import (
 // joinOnlyKey is a flag of `skein join` alone. Its file is that of all later starts, too.
 const joinOnlyKey = "token-file"
 
-// LoadFile sets the flags that file names and the command line did not. Its error joins one for
-// each key that is unknown or has a wrong value.
-func LoadFile(path string, fs *pflag.FlagSet) error {
-	keys, err := readKeys(path)
+// Load sets the flags that file names and the command line did not. Its error joins one for
+// each key that is unknown or has a wrong value. fixed is as for [Set].
+func Load(path string, fs *pflag.FlagSet, fixed []string) error {
+	keys, err := ReadKeys(path)
 	if err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func LoadFile(path string, fs *pflag.FlagSet) error {
 		case f == nil && key.Key != joinOnlyKey:
 			err = fmt.Errorf("no setting is called %q%s", key.Key, findCounterpart(key.Key, fs))
 		case f != nil && !f.Changed:
-			err = setFlag(fs, key)
+			err = Set(fs, key, fixed)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: line %d: %w", path, key.Line, err))
@@ -40,7 +40,8 @@ func LoadFile(path string, fs *pflag.FlagSet) error {
 	return errors.Join(errs...)
 }
 
-func readKeys(path string) ([]userfile.Setting, error) {
+// ReadKeys returns the keys of a file in their order.
+func ReadKeys(path string) ([]userfile.Setting, error) {
 	text, err := userfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("read configuration: %w", err)
@@ -52,22 +53,22 @@ func readKeys(path string) ([]userfile.Setting, error) {
 	return keys, nil
 }
 
-// setFlag gives a flag the value of its key, as if that stood on the command line. Without a value
-// the flag keeps its default, against what the peer has saved.
-func setFlag(fs *pflag.FlagSet, key userfile.Setting) error {
+// Set gives a flag the value of its key, as if that stood on the command line. Without a value
+// the flag keeps its default, against what the peer has saved, unless it is among fixed.
+func Set(fs *pflag.FlagSet, key userfile.Setting, fixed []string) error {
 	f := fs.Lookup(key.Key)
 	if f == nil {
 		return fmt.Errorf("no setting is called %q", key.Key)
 	}
 	if key.IsEmpty() && key.Key != "manifests-dir" { // there it means none: nothing is applied unasked
-		f.Changed = !slices.Contains(FixedFlags(), key.Key)
+		f.Changed = !slices.Contains(fixed, key.Key)
 		return nil
 	}
 	text, err := joinValues(f, key)
 	if err != nil {
 		return err
 	}
-	if err = fs.Set(key.Key, text); err != nil && f.Value.Type() != "string" && fs.Set(key.Key, retypeScalar(text)) == nil {
+	if err = fs.Set(key.Key, text); err != nil && f.Value.Type() != "string" && fs.Set(key.Key, RetypeScalar(text)) == nil {
 		return nil
 	}
 	return err
@@ -93,9 +94,9 @@ func joinValues(f *pflag.Flag, key userfile.Setting) (string, error) {
 	return text, nil
 }
 
-// retypeScalar returns what YAML 1.1 makes of a boolean or a number, in the form that flags take:
+// RetypeScalar returns what YAML 1.1 makes of a boolean or a number, in the form that flags take:
 // true of yes, 1000000 of 1e6. Other texts stay.
-func retypeScalar(text string) string {
+func RetypeScalar(text string) string {
 	var value any
 	_ = yaml.Unmarshal([]byte(text), &value) // then it is neither
 	switch value := value.(type) {

@@ -1,4 +1,4 @@
-package daemon
+package flagfile
 
 import (
 	"fmt"
@@ -9,18 +9,18 @@ import (
 	"skein.dev/skein/internal/timeflag"
 )
 
-// FlagGroup is the annotation of a flag that holds the title under which help
+// Group is the annotation of a flag that holds the title under which help
 // lists it.
-const FlagGroup = "skein_group"
+const Group = "skein_group"
 
-// addFlagGroup adds to fs what add declares, in that order.
-func addFlagGroup(fs *pflag.FlagSet, title string, add func(*pflag.FlagSet)) {
+// AddGroup adds to fs what add declares, in that order.
+func AddGroup(fs *pflag.FlagSet, title string, add func(*pflag.FlagSet)) {
 	group := pflag.NewFlagSet(title, pflag.ContinueOnError)
 	group.SortFlags = false
 	add(group)
 	timeflag.AllowDays(group)
 	group.VisitAll(func(f *pflag.Flag) {
-		f.Annotations = map[string][]string{FlagGroup: {title}}
+		f.Annotations = map[string][]string{Group: {title}}
 		fs.AddFlag(f)
 	})
 }
@@ -33,7 +33,12 @@ type textSlice[T fmt.Stringer] struct {
 	kind   string
 }
 
-// sliceValue is the part of pflag that a repeatable value implements.
+// NewList returns the value of a flag that sets values to a comma-separated list. kind is what help calls an item.
+func NewList[T fmt.Stringer](values *[]T, parse func(string) (T, error), kind string) pflag.Value {
+	return textSlice[T]{values, parse, kind}
+}
+
+// pflag treats a value with these methods as a list.
 var _ pflag.SliceValue = textSlice[fmt.Stringer]{}
 
 func (s textSlice[T]) Type() string { return s.kind }
