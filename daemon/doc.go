@@ -1,7 +1,7 @@
-// Package daemon is one peer, wired: it opens what the peer keeps on disk,
-// makes the parts, connects them, and runs them.
+// Package daemon is one machine of a mesh, wired: it has the flags, makes the components of a full
+// peer or a worker, connects them, and runs them. The protocols between machines are in internal/mesh,
+// and what deals with the machine itself is in internal/host; exported.go has their public names.
 //
-// Its invariant: it decides nothing itself; what a part needs of another it
-// gets here, through the contracts of package api, and the list in peer.go is
-// the only place that knows the order of start and stop.
+// Invariant: what a component needs of another it gets here, through an interface of its own or a
+// contract of package api. Only the listParts of peer and worker know the order of start and stop.
 package daemon
