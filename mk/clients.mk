@@ -1,7 +1,7 @@
 # What others have written, against what we have: clients, upstream's rules,
 # and bytes at random. Included by ../Makefile; paths are from the module's root.
 
-CLIENTS      := build/clients
+CLIENTS_DIR  := build/clients
 ORACLE_CASES ?= 150
 ORACLE_SEED  ?= 1
 ORACLE_ONLY  ?=
@@ -11,15 +11,15 @@ ORACLE_ONLY  ?=
 clients: clients-readymade clients-go ## clients of others against a mesh: the next two
 
 clients-readymade: build images ## Python, Ansible, JavaScript, OpenTofu and k9s on a lab; needs micromamba and Node.js [NAMES='python k9s']
-	CLIENTS=$(CLIENTS) tests/clients/readymade/run.sh $(NAMES)
+	CLIENTS_DIR=$(CLIENTS_DIR) tests/clients/readymade/run.sh $(NAMES)
 
-clients-go: build $(CLIENTS)/helm $(CLIENTS)/oldkubectl ## Helm, kubectl, an older kubectl and client-go against a mesh of API-only peers
+clients-go: build $(CLIENTS_DIR)/helm $(CLIENTS_DIR)/oldkubectl ## Helm, kubectl, an older kubectl and client-go against a mesh of API-only peers
 	cd tests/clients && $(GO) test -count 1 -timeout 30m . -args -skein $(abspath bin/skein) \
-		-helm $(abspath $(CLIENTS)/helm) -oldkubectl $(abspath $(CLIENTS)/oldkubectl)
+		-helm $(abspath $(CLIENTS_DIR)/helm) -oldkubectl $(abspath $(CLIENTS_DIR)/oldkubectl)
 
-$(CLIENTS)/helm: tests/clients/go.mod
+$(CLIENTS_DIR)/helm: tests/clients/go.mod
 	cd tests/clients && $(GO) build -o $(abspath $@) helm.sh/helm/v4/cmd/helm
-$(CLIENTS)/oldkubectl: tests/clients/oldkubectl/go.mod tests/clients/oldkubectl/main.go
+$(CLIENTS_DIR)/oldkubectl: tests/clients/oldkubectl/go.mod tests/clients/oldkubectl/main.go
 	cd tests/clients/oldkubectl && $(GO) build -o $(abspath $@) .
 
 oracle: ## our rules for every kind beside upstream's own [ORACLE_CASES=n] [ORACLE_SEED=n] [ORACLE_ONLY=regex]

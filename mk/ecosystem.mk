@@ -15,9 +15,9 @@ ONLY               ?= .
 
 .PHONY: ecosystem
 
-ecosystem: build $(CLIENTS)/helm $(ECOSYSTEM)/images.tar ## charts and programs of others, unmodified, on a lab of three peers [ONLY=regex]
+ecosystem: build $(CLIENTS_DIR)/helm $(ECOSYSTEM)/images.tar ## charts and programs of others, unmodified, on a lab of three peers [ONLY=regex]
 	cd tests/ecosystem && $(GO) test -vet=off -count 1 -parallel 1 -timeout 90m -v -run 'TestScripts/scripts/$(ONLY)' . -args \
-		-skein $(abspath bin/skein) -helm $(abspath $(CLIENTS)/helm) -images $(abspath $(ECOSYSTEM)/images.tar)
+		-skein $(abspath bin/skein) -helm $(abspath $(CLIENTS_DIR)/helm) -images $(abspath $(ECOSYSTEM)/images.tar)
 
 $(ECOSYSTEM)/kube-state-metrics: $(ECOSYSTEM_MOD)
 	cd tests/ecosystem && $(ECOSYSTEM_BUILD) k8s.io/kube-state-metrics/v2

@@ -4,16 +4,16 @@
 #
 #   tests/clients/readymade/run.sh [python] [ansible] [javascript] [opentofu] [k9s]
 #
-#   SKEIN     the program (bin/skein)
-#   IMAGES    the example images (build/images)
-#   CLIENTS   where the clients are installed (build/clients)
-#   LAB       the directory of a lab that runs, and is left running; without it, a lab of its own
+#   SKEIN        the program (bin/skein)
+#   IMAGES       the example images (build/images)
+#   CLIENTS_DIR  where the clients are installed (build/clients)
+#   LAB          the directory of a lab that runs, and is left running; without it, a lab of its own
 set -euo pipefail
 
 here=$(dirname "$(realpath "$0")")
 root=$here/../../..
 skein=$(realpath "${SKEIN:-$root/bin/skein}")
-programs=$(realpath -m "${CLIENTS:-$root/build/clients}")
+programs=$(realpath -m "${CLIENTS_DIR:-$root/build/clients}")
 all=(python ansible javascript opentofu k9s)
 
 die() {
