@@ -251,6 +251,35 @@ func TestReplicasThatWaitForTheirVolumesAreSpread(t *testing.T) {
 	})
 }
 
+func TestANewClaimWaitsForTheLocalCopyBesideIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := pod("backup", "100m")
+		objects := []runtime.Object{node("n1", "4"), p, &storagev1.StorageClass{
+			ObjectMeta: metav1.ObjectMeta{Name: "local"}, Provisioner: "local.skein.dev", VolumeBindingMode: new(storagev1.VolumeBindingWaitForFirstConsumer),
+		}}
+		for name, source := range map[string]*corev1.TypedObjectReference{"cache": nil, "copy": {Kind: "PersistentVolumeClaim", Name: "data"}} {
+			claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)}}
+			claim.Spec.StorageClassName, claim.Spec.DataSourceRef = new("local"), source
+			p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{
+				PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name},
+			}})
+			objects = append(objects, claim)
+		}
+		s, client := newScheduler(t, sched.Config{Volumes: true}, objects...)
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if err := s.Run(ctx, role.Fence{Role: role.Scheduler, Epoch: 1}, nil); err != nil {
+			t.Errorf("Run: %v", err)
+		}
+		for name, want := range map[string]string{"cache": "", "copy": "n1"} {
+			claim, err := client.CoreV1().PersistentVolumeClaims("default").Get(t.Context(), name, metav1.GetOptions{})
+			if got := claim.Annotations["volume.kubernetes.io/selected-node"]; err != nil || got != want {
+				t.Errorf("the node of %s is %q, %v; want %q", name, got, err, want)
+			}
+		}
+	})
+}
+
 func TestAttemptsAreMeasuredByTheirResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newScheduler(t, sched.Config{}, node("n1", "4"), pod("fits", "1"), pod("large", "40"))

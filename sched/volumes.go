@@ -222,9 +222,11 @@ func allowedTopology(class *storagev1.StorageClass) *nodeaffinity.NodeSelector {
 // pod decided again.
 func (s *session) bindClaims(ctx context.Context, qp *queuedPod, pod *decide.PodInfo, n *decide.Node, pending []*corev1.PersistentVolumeClaim) {
 	chosen, ok := decide.AssignVolumes(n, pod)
+	copied := slices.IndexFunc(pending, s.scheduler.followsItsSource)
 	var err error
 	for i := 0; ok && err == nil && i < len(pending); i++ {
 		switch claim := pending[i]; {
+		case copied >= 0 && i != copied: // it follows the copy, once that is bound
 		case chosen[i] != "":
 			err = s.bindVolume(ctx, claim, chosen[i])
 		case claim.Annotations[selectedNodeAnnotation] == "": // else the provisioner knows its node
@@ -239,6 +241,16 @@ func (s *session) bindClaims(ctx context.Context, qp *queuedPod, pod *decide.Pod
 		return
 	}
 	s.queue.addUnschedulable(qp, []string{decide.RuleVolumes}, time.Now())
+}
+
+// localProvisioner makes the volumes on the machines' own disks.
+const localProvisioner = "local.skein.dev"
+
+// followsItsSource reports whether a claim is for a copy of a local volume or snapshot. That is
+// made on the node of its source, whichever node is selected.
+func (s *Scheduler) followsItsSource(claim *corev1.PersistentVolumeClaim) bool {
+	class := s.delayedBindingClass(claim)
+	return claim.Spec.DataSourceRef != nil && class != nil && class.Provisioner == localProvisioner
 }
 
 // bindVolume writes the claim into the volume; the volume controller completes
