@@ -151,8 +151,8 @@ func (s *Step) askForAddresses(was *corev1.Service, others []*corev1.Service, po
 
 // holdsAlone reports whether holder has the address, and does not share it with svc.
 func holdsAlone(holder, svc *corev1.Service, a netip.Addr) bool {
-	key := svc.Annotations[addresspool.SharingAnnotation]
-	return slices.Contains(addresspool.Addresses(holder), a) && (key == "" || key != holder.Annotations[addresspool.SharingAnnotation])
+	key := addresspool.SharingKey(svc)
+	return slices.Contains(addresspool.Addresses(holder), a) && (key == "" || key != addresspool.SharingKey(holder))
 }
 
 // addressTimeout is how long a Service waits for the addresses that it asks for.
