@@ -1,4 +1,4 @@
-# skein-local, but upstream's tests wait for a volume to go with its claim.
+# skein-local with reserved volumes; upstream's tests wait for a volume to go with its claim.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata: {name: skein-local-no-grace}
