@@ -57,11 +57,11 @@ func ownPlatform() string { return runtime.GOOS + "/" + runtime.GOARCH }
 // program wrote with is, in a mesh that uses the feature level used.
 func (d Data) checkReads(is Data, used int) error {
 	if d.FeatureLevel < used {
-		return fmt.Errorf("the mesh uses feature level %d, and it knows only %d", used, d.FeatureLevel)
+		return fmt.Errorf("the cluster uses feature level %d, but this binary supports only %d", used, d.FeatureLevel)
 	}
 	for _, name := range slices.Sorted(maps.Keys(is.Formats)) {
 		if d.Formats[name] < is.Formats[name] {
-			return fmt.Errorf("the %s there may have format %d, and it reads only %d", name, is.Formats[name], d.Formats[name])
+			return fmt.Errorf("the peer's %s may be in format %d, but this binary reads only up to %d", name, is.Formats[name], d.Formats[name])
 		}
 	}
 	return nil
@@ -144,10 +144,10 @@ func askVersion(ctx context.Context, path string) (*Output, error) {
 	var out Output
 	switch {
 	case ctx.Err() != nil:
-		return nil, fmt.Errorf("%s: %w, or a broken one: asked for its version it says nothing for %v", path, errNoProgram, versionWithin)
+		return nil, fmt.Errorf("%s: %w, or a broken one: it did not report its version within %v", path, errNoProgram, versionWithin)
 	case err != nil:
 		last := lastLine(complaint.String())
-		return nil, fmt.Errorf("%s: %w, or a broken one: asked for its version it ends with %w: %s", path, errNoProgram, err, cmp.Or(last, "no word"))
+		return nil, fmt.Errorf("%s: %w, or a broken one: its version command failed with %w: %s", path, errNoProgram, err, cmp.Or(last, "no word"))
 	case json.Unmarshal([]byte(said.String()), &out) != nil || out.Version == "" || out.Platform == "":
 		return nil, fmt.Errorf("%s: %w: asked for its version it says %.60q", path, errNoProgram, said.String())
 	}

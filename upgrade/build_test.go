@@ -53,7 +53,7 @@ func TestOnlySkeinProgramsAreTaken(t *testing.T) {
 		"script": {func([]byte) []byte { return []byte("#!/bin/sh\necho v2\n") }, "it is no skein program, nor any other for Linux"},
 		"empty":  {func([]byte) []byte { return nil }, "it is no skein program"},
 		"half":   {func(b []byte) []byte { return b[:len(b)/2] }, "program"},
-		"fails":  {same, "or a broken one: asked for its version it ends with exit status 3: skein: it has no luck"},
+		"fails":  {same, "or a broken one: its version command failed with exit status 3: skein: it has no luck"},
 		"silent": {same, `it is no skein program: asked for its version it says ""`},
 		"other":  {func(b []byte) []byte { b[18], b[19] = 183, 0; return b }, ""}, // as its header has it, for arm64
 	} {

@@ -102,7 +102,7 @@ func (i *Installation) inspectFiles(ctx context.Context) (*State, error) {
 	}
 	var disk syscall.Statfs_t
 	if err := syscall.Statfs(filepath.Dir(i.path), &disk); err != nil {
-		return nil, fmt.Errorf("look for room beside %s: %w", i.path, err)
+		return nil, fmt.Errorf("check free space next to %s: %w", i.path, err)
 	}
 	s.FreeBytes = disk.Bavail * uint64(disk.Bsize)
 	return s, nil
@@ -153,12 +153,12 @@ func (i *Installation) receiveProgram(ctx context.Context, sum string, r io.Read
 				return err
 			}
 			if got := hex.EncodeToString(h.Sum(nil)); got != sum {
-				return fmt.Errorf("its SHA-256 is %s, want %s: it was damaged on the way", got, sum)
+				return fmt.Errorf("its SHA-256 is %s, want %s: it was corrupted in transit", got, sum)
 			}
 			return nil
 		})
 		if err != nil {
-			return nil, fmt.Errorf("receive program: %w", err)
+			return nil, fmt.Errorf("receive binary: %w", err)
 		}
 	}
 	i.mu.Lock()
@@ -168,7 +168,7 @@ func (i *Installation) receiveProgram(ctx context.Context, sum string, r io.Read
 		return nil, errors.Join(err, os.Remove(i.Next()))
 	}
 	if b.SHA256 != sum {
-		return nil, errors.New("somebody else has sent another program meanwhile")
+		return nil, errors.New("another client has uploaded a different binary in the meantime")
 	}
 	return b, nil
 }
@@ -182,7 +182,7 @@ func (i *Installation) removeParts() error {
 	dir := filepath.Dir(i.path)
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return fmt.Errorf("look for parts of programs: %w", err)
+		return fmt.Errorf("look for partial uploads: %w", err)
 	}
 	for _, e := range entries {
 		name, ok := atomicfile.NameOfPart(e.Name())
@@ -205,12 +205,12 @@ func (i *Installation) recallProgram(ctx context.Context, sum string) (*Build, e
 		}
 		f, err := os.Open(path)
 		if err != nil {
-			return nil, fmt.Errorf("read the program before: %w", err)
+			return nil, fmt.Errorf("read the previous binary: %w", err)
 		}
 		defer f.Close()
 		return i.receiveProgram(ctx, sum, f)
 	}
-	return nil, errors.New("the program before is not kept any more")
+	return nil, errors.New("the previous binary is no longer available")
 }
 
 // keepRunning makes the file from which the machine starts its peer the program that runs now,
@@ -221,14 +221,14 @@ func (i *Installation) keepRunning() error {
 	defer i.mu.Unlock()
 	runs, err := os.Stat(ownProgram)
 	if err != nil {
-		return fmt.Errorf("read own program: %w", err)
+		return fmt.Errorf("read own binary: %w", err)
 	}
 	if is, err := os.Stat(i.path); err == nil && os.SameFile(runs, is) {
 		return nil
 	}
 	own, err := os.Open(ownProgram)
 	if err != nil {
-		return fmt.Errorf("read own program: %w", err)
+		return fmt.Errorf("read own binary: %w", err)
 	}
 	defer own.Close()
 	err = atomicfile.WriteSyncedFrom(i.path, runs.Mode().Perm(), func(w io.Writer) error {
@@ -236,7 +236,7 @@ func (i *Installation) keepRunning() error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("put the running program back: %w", err)
+		return fmt.Errorf("restore the running binary: %w", err)
 	}
 	return nil
 }

@@ -64,8 +64,8 @@ func (s Survey) MakePlan() Plan {
 			continue
 		}
 		if st == nil {
-			refuse(peer.Name, "it does not say which program it has: "+s.Silence[peer.Name],
-				"start it, or install the program there by hand if its own is too old for this; --force goes on without it")
+			refuse(peer.Name, "cannot determine which binary it runs: "+s.Silence[peer.Name],
+				"start it, or install the binary there manually if its version is too old for this command; --force skips it")
 			continue
 		}
 		offer, none := s.chooseOffer(st)
@@ -119,7 +119,7 @@ func (s Survey) chooseOffer(st *State) (*Offer, *Refusal) {
 			return &s.Offers[i], nil
 		}
 	}
-	return nil, &Refusal{Reason: "it needs a program for " + st.Running.Platform, Remedy: "name one more: --binary can be given for each platform"}
+	return nil, &Refusal{Reason: "it needs a binary for " + st.Running.Platform, Remedy: "add one: repeat --binary for each platform"}
 }
 
 // isHalfDone reports whether the peers of a platform run different programs: an upgrade was
@@ -151,8 +151,8 @@ func checkSameTarget(steps []Step) []Refusal {
 		other, ok := target[one.To.Platform]
 		if ok && other.To.SHA256 != one.To.SHA256 {
 			return []Refusal{{
-				Reason: fmt.Sprintf("the peers do not keep the same program: %s has %s, %s has %s", other.Peer, other.To.Version, one.Peer, one.To.Version),
-				Remedy: "name the one that all shall run: `skein upgrade --binary FILE`",
+				Reason: fmt.Sprintf("the peers have different previous binaries: %s has %s, %s has %s", other.Peer, other.To.Version, one.Peer, one.To.Version),
+				Remedy: "specify the one that all should run: `skein upgrade --binary FILE`",
 			}}
 		}
 		target[one.To.Platform] = one
@@ -169,21 +169,21 @@ const roomBeside = 64 << 20
 func (s Step) checkBuild(b Build) *Refusal {
 	switch st := s.From; {
 	case st.Unguarded:
-		return &Refusal{s.Peer, "its guard does not run, which would restart it", "`skein stop`, then `skein start --detach` there"}
+		return &Refusal{s.Peer, "its guard is not running, so nothing can restart it", "run `skein stop`, then `skein start --detach` on that machine"}
 	case st.Trying:
-		return &Refusal{s.Peer, "it is just trying another program", "wait a minute, and say it again"}
+		return &Refusal{s.Peer, "it is just trying another program", "wait a minute and try again"}
 	case st.Package != "":
 		return &Refusal{
-			s.Peer, fmt.Sprintf("its program %s belongs to the package %s", st.Path, st.Package),
-			"upgrade the package there, which restarts the peer, one machine after the other",
+			s.Peer, fmt.Sprintf("its binary %s belongs to the package %s", st.Path, st.Package),
+			"upgrade the package instead, one machine at a time; that restarts the peer",
 		}
 	case st.FreeBytes < uint64(b.Bytes)+roomBeside:
-		return &Refusal{s.Peer, fmt.Sprintf("no room for the program: %d MB are free beside %s", st.FreeBytes>>20, st.Path), "make room there"}
+		return &Refusal{s.Peer, fmt.Sprintf("not enough space for the binary: %d MB free next to %s", st.FreeBytes>>20, st.Path), "free up disk space on that machine"}
 	case b.Version == "":
 		return nil
 	}
 	if err := b.checkReads(s.From.Running.Data, s.From.UsedLevel); err != nil {
-		return &Refusal{s.Peer, fmt.Sprintf("%s cannot go on from %s: %v", b.Version, s.From.Running.Version, err), "name one that can: `skein upgrade --binary FILE`"}
+		return &Refusal{s.Peer, fmt.Sprintf("%s cannot replace %s: %v", b.Version, s.From.Running.Version, err), "specify a compatible binary: `skein upgrade --binary FILE`"}
 	}
 	return nil
 }
@@ -204,7 +204,7 @@ func (s Survey) findUnwell(steps []Step) []Refusal {
 		if s.States[t.peer] == nil && !isWitness || goesBack {
 			continue
 		}
-		out = append(out, Refusal{t.peer, t.Message, strings.TrimPrefix(t.Remedy+"; or --force, if the upgrade is to mend it", "; ")})
+		out = append(out, Refusal{t.peer, t.Message, strings.TrimPrefix(t.Remedy+"; or use --force if the upgrade is meant to fix it", "; ")})
 	}
 	return out
 }

@@ -90,12 +90,12 @@ func (r *Roll) Run(ctx context.Context, p Plan) ([]Result, error) {
 	}
 	for i, s := range p.Steps {
 		if r.hasLeft(ctx, s.Peer) {
-			r.Say(s.Peer + ": is no peer any more, and is left out")
+			r.Say(s.Peer + ": no longer a peer, skipped")
 			out[i].Outcome = Absent
 			continue
 		}
 		begun := time.Now()
-		r.Say(fmt.Sprintf("%s: restarts with %s", s.Peer, out[i].To))
+		r.Say(fmt.Sprintf("%s: restarting with %s", s.Peer, out[i].To))
 		if err := r.upgradePeer(ctx, s); err != nil {
 			out[i].Outcome = Failed
 			if ctx.Err() != nil {
@@ -105,7 +105,7 @@ func (r *Roll) Run(ctx context.Context, p Plan) ([]Result, error) {
 		}
 		took := time.Since(begun)
 		out[i].Outcome, out[i].Seconds = Upgraded, took.Round(100*time.Millisecond).Seconds()
-		r.Say(fmt.Sprintf("%s: runs it, after %.1f s", s.Peer, took.Seconds()))
+		r.Say(fmt.Sprintf("%s: upgraded in %.1f s", s.Peer, took.Seconds()))
 		if err := r.waitWell(ctx, p.Steps[i+1:]); err != nil {
 			return out, fmt.Errorf("after the upgrade of %s: %w", s.Peer, err)
 		}
@@ -129,7 +129,7 @@ func (r *Roll) hasLeft(ctx context.Context, peer string) bool {
 
 func (r *Roll) sendProgram(ctx context.Context, s Step) (*Build, error) {
 	if s.To.File != "" {
-		r.Say(fmt.Sprintf("%s: gets the program (%s)", s.Peer, units.HumanSize(float64(s.To.Bytes))))
+		r.Say(fmt.Sprintf("%s: sending the binary (%s)", s.Peer, units.HumanSize(float64(s.To.Bytes))))
 	}
 	b, err := r.Mesh.Send(ctx, s.Peer, s.To)
 	if err != nil {
@@ -154,29 +154,29 @@ func (r *Roll) upgradePeer(ctx context.Context, s Step) error {
 	}
 	unsure := r.Mesh.Try(ctx, s.Peer, s.To.SHA256, r.Within) // the reply may have been lost in the restart
 	limit := time.Now().Add(r.Within + undoWithin)
-	last := "it does not answer"
+	last := "it is not responding"
 	for time.Now().Before(limit) {
 		if err := sleep.For(ctx, lookEvery); err != nil {
-			return hint.Add(fmt.Errorf("interrupted while it restarts: %w", err), "it goes on, or back, by itself; the same command goes on with the others")
+			return hint.Add(fmt.Errorf("interrupted while it was restarting: %w", err), "it will finish or roll back on its own; run the same command again to upgrade the remaining peers")
 		}
 		st, err := r.Mesh.State(ctx, s.Peer)
 		switch {
 		case err != nil:
 			last = err.Error()
 		case st.Unguarded: // so it does not know whether it is on trial
-			last = "its guard does not answer"
+			last = "its guard is not responding"
 		case st.Trying:
-			last = "it is not well yet"
+			last = "it is not healthy yet"
 		case st.Running.SHA256 == s.To.SHA256:
 			return nil
 		case unsure != nil && st.Next != nil && st.Next.SHA256 == s.To.SHA256:
 			return unsure // it was not tried: Failure is that of another
 		case st.Failure != "":
-			return fmt.Errorf("it runs %s again, because the new program does not work there: %s", st.Running.Version, st.Failure)
+			return fmt.Errorf("it rolled back to %s because the new binary failed: %s", st.Running.Version, st.Failure)
 		case unsure != nil:
 			return unsure
 		default:
-			return hint.Add(fmt.Errorf("it runs %s again", st.Running.Version), "guard.log there says why")
+			return hint.Add(fmt.Errorf("it rolled back to %s", st.Running.Version), "see guard.log on that machine for the reason")
 		}
 	}
 	return fmt.Errorf("it has not come back after %v: %s", r.Within+undoWithin, last)
@@ -200,7 +200,7 @@ func (r *Roll) waitWell(ctx context.Context, steps []Step) error {
 			return nil
 		}
 		if trouble != "" && now.After(limit) {
-			return fmt.Errorf("the mesh is not well: %s", trouble)
+			return fmt.Errorf("the cluster is not healthy: %s", trouble)
 		}
 		if err := sleep.For(ctx, lookEvery); err != nil {
 			return fmt.Errorf("interrupted: %w", err)

@@ -107,7 +107,7 @@ func (s *Server) Run(ctx context.Context) error {
 	select {
 	case <-ended:
 		if ctx.Err() == nil {
-			return fmt.Errorf("serve programs to peers: %w", err)
+			return fmt.Errorf("serve binaries to peers: %w", err)
 		}
 	case <-ctx.Done():
 	}
@@ -137,10 +137,10 @@ func (s *Server) serveOwn(w http.ResponseWriter, r *http.Request, user string) {
 		s.cfg.Log.InfoContext(r.Context(), "receiving a program", "sha256", query.Get("sha256"), "user", user)
 		reply, err = s.cfg.Installation.receiveProgram(r.Context(), query.Get("sha256"), r.Body)
 	case http.MethodPost:
-		s.cfg.Log.InfoContext(r.Context(), "the peer restarts to try another program", "sha256", query.Get("sha256"), "user", user)
+		s.cfg.Log.InfoContext(r.Context(), "restarting the peer to try a new binary", "sha256", query.Get("sha256"), "user", user)
 		err = s.tryNext(r.Context(), query.Get("sha256"), query.Get("within"))
 	default:
-		http.Error(w, "a program is read by GET, sent by PUT and tried by POST", http.StatusMethodNotAllowed)
+		http.Error(w, "use GET to read a binary, PUT to upload it and POST to try it", http.StatusMethodNotAllowed)
 		return
 	}
 	if err != nil {
@@ -149,7 +149,7 @@ func (s *Server) serveOwn(w http.ResponseWriter, r *http.Request, user string) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	if err := json.NewEncoder(w).Encode(reply); err != nil {
-		s.cfg.Log.DebugContext(r.Context(), "reply was not delivered", "err", err)
+		s.cfg.Log.DebugContext(r.Context(), "cannot send reply", "err", err)
 	}
 }
 
@@ -172,7 +172,7 @@ func (s *Server) tryNext(ctx context.Context, sum, within string) error {
 	}
 	in := s.cfg.Installation
 	if have, _, err := hashFile(in.Next()); err != nil || have != sum { // of what is on the disk now
-		return errors.New("that program has not been received, or was replaced since")
+		return errors.New("that binary was not received, or has since been replaced")
 	}
 	if err := in.keepRunning(); err != nil {
 		return err

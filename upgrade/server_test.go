@@ -88,10 +88,10 @@ func TestAProgramIsSentThroughAnyPeerAndTriedWhereItWasReceived(t *testing.T) {
 	hash := sha256.Sum256(content)
 	sum := hex.EncodeToString(hash[:])
 	query := url.Values{"peer": {"far"}, "sha256": {sum}, "within": {"1m"}}
-	if code, reply := askServer(t, near, http.MethodPost, query, http.NoBody); code != http.StatusConflict || !strings.Contains(reply, "has not been received") {
+	if code, reply := askServer(t, near, http.MethodPost, query, http.NoBody); code != http.StatusConflict || !strings.Contains(reply, "was not received") {
 		t.Errorf("a program that is not there is tried: %d %s", code, reply)
 	}
-	if code, reply := askServer(t, near, http.MethodPut, query, bytes.NewReader(content[1:])); code != http.StatusConflict || !strings.Contains(reply, "damaged on the way") {
+	if code, reply := askServer(t, near, http.MethodPut, query, bytes.NewReader(content[1:])); code != http.StatusConflict || !strings.Contains(reply, "corrupted in transit") {
 		t.Errorf("a damaged program is taken: %d %s", code, reply)
 	}
 	if left, _ := filepath.Glob(filepath.Join(dir, "*next*")); len(left) > 0 {
