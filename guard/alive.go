@@ -129,11 +129,11 @@ func loadTLS(cfg Config) (*tls.Config, error) {
 	}
 	pem, err := os.ReadFile(cfg.Pool)
 	if err != nil {
-		return nil, fmt.Errorf("read guard pool: %w", err)
+		return nil, fmt.Errorf("read guard CA bundle: %w", err)
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("read guard pool %s: no certificate in it", cfg.Pool)
+		return nil, fmt.Errorf("read guard CA bundle %s: it contains no certificate", cfg.Pool)
 	}
 	return &tls.Config{
 		MinVersion:   tls.VersionTLS13,

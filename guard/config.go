@@ -103,7 +103,7 @@ func (cfg *Config) checkAndComplete() error {
 		return fmt.Errorf("guard state directory %q: want an absolute path", cfg.StateDir)
 	}
 	if cfg.Cert == "" || cfg.Key == "" || cfg.Pool == "" {
-		return errors.New("guard configuration: certificate, key and pool must be named")
+		return errors.New("guard configuration: certificate, key and CA bundle are required")
 	}
 	if err := cfg.Daemon.checkPath(); err != nil {
 		return fmt.Errorf("daemon: %w", err)

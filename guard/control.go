@@ -112,7 +112,7 @@ func Wait(ctx context.Context, stateDir string) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait for the end of the guard in %s: %w", stateDir, ctx.Err())
+			return fmt.Errorf("wait for the guard in %s to exit: %w", stateDir, ctx.Err())
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
@@ -167,7 +167,7 @@ func (s *Supervisor) handleRequest(req request) error {
 		return nil
 	case StartWatchdog:
 		if s.watchdog.unit == nil {
-			return errors.New("guard: no pod is fenced here")
+			return errors.New("guard: no pods are fenced on this machine")
 		}
 		s.watchdog.setWanted(true)
 		return nil
@@ -177,7 +177,7 @@ func (s *Supervisor) handleRequest(req request) error {
 		return s.keepProgram()
 	case replaceGuard:
 		if err := unix.Access(req.Successor, unix.X_OK); err != nil {
-			return fmt.Errorf("replace guard by %s: %w", req.Successor, err)
+			return fmt.Errorf("replace guard with %s: %w", req.Successor, err)
 		}
 		s.successor.Store(&req.Successor)
 		s.requestStop()
@@ -195,7 +195,7 @@ func (s *Supervisor) handleRequest(req request) error {
 
 func (s *Supervisor) restartEngine(why error) error {
 	if s.engine == nil {
-		return errors.New("guard: the container engine is another's")
+		return errors.New("guard: the container engine is external")
 	}
 	return s.engine.requestRestart(why)
 }

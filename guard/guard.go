@@ -168,7 +168,7 @@ func (s *Supervisor) superviseDaemon(ctx context.Context) error {
 
 func (s *Supervisor) protectSelf(ctx context.Context) {
 	for _, err := range protectOwnProcess(s.cfg.Cgroup) {
-		s.cfg.Log.WarnContext(ctx, "guard lacks a protection", "error", err)
+		s.cfg.Log.WarnContext(ctx, "cannot fully protect the guard process", "error", err)
 		s.missingRights = append(s.missingRights, err.Error())
 	}
 }

@@ -106,7 +106,7 @@ func killGuard(ctx context.Context, stateDir string) error {
 		return err
 	}
 	if err := p.sendSignal(unix.SIGKILL); err != nil {
-		return fmt.Errorf("kill guard that hangs: %w", err)
+		return fmt.Errorf("kill unresponsive guard: %w", err)
 	}
 	_, err = p.waitForExit(ctx)
 	return err
@@ -117,19 +117,19 @@ func killGuard(ctx context.Context, stateDir string) error {
 func findListener(conn net.Conn) (pid int, err error) {
 	unixConn, ok := conn.(*net.UnixConn)
 	if !ok {
-		return 0, errors.New("find who listens: not a Unix socket")
+		return 0, errors.New("identify listening process: not a Unix socket")
 	}
 	raw, err := unixConn.SyscallConn()
 	if err != nil {
-		return 0, fmt.Errorf("find who listens: %w", err)
+		return 0, fmt.Errorf("identify listening process: %w", err)
 	}
 	var cred *unix.Ucred
 	var asked error
 	if err := raw.Control(func(fd uintptr) { cred, asked = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); err != nil {
-		return 0, fmt.Errorf("find who listens: %w", err)
+		return 0, fmt.Errorf("identify listening process: %w", err)
 	}
 	if asked != nil {
-		return 0, fmt.Errorf("find who listens: %w", asked)
+		return 0, fmt.Errorf("identify listening process: %w", asked)
 	}
 	return int(cred.Pid), nil
 }

@@ -88,10 +88,10 @@ func (r *renewer) askForRenewal(ctx context.Context) (d time.Duration, asked fen
 		err = json.Unmarshal(b, &p)
 	}
 	if err != nil {
-		return 0, 0, fmt.Errorf("read whom to ask: %w", err)
+		return 0, 0, fmt.Errorf("read lease peers: %w", err)
 	}
 	if p.LeaseTime == 0 || len(p.Peers) == 0 {
-		return 0, 0, errors.New("the mesh fences no pods")
+		return 0, 0, errors.New("pod fencing is off in this cluster")
 	}
 	dialer, err := r.newDialer(p)
 	if err != nil {
@@ -119,7 +119,7 @@ func readPeerKeys(cfg Config) (*peerKeys, error) {
 	}
 	pem, err := os.ReadFile(cfg.Pool)
 	if err != nil {
-		return nil, fmt.Errorf("read pool: %w", err)
+		return nil, fmt.Errorf("read CA bundle: %w", err)
 	}
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(pem)
@@ -144,7 +144,7 @@ func (r *renewer) refreshKeys() (*peerKeys, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.keys == nil {
-		return nil, cmp.Or(r.keysErr, errors.New("read certificate: the disk does not answer"))
+		return nil, cmp.Or(r.keysErr, errors.New("read certificate: the disk is not responding"))
 	}
 	return r.keys, nil
 }
@@ -161,7 +161,7 @@ func (r *renewer) newDialer(p LeasePeers) (*link.Dialer, error) {
 		Mesh:        func() link.Mesh { return p.Mesh },
 		Authorize: func(to link.Remote) error {
 			if !slices.ContainsFunc(p.Peers, func(known LeasePeer) bool { return known.Fingerprint == to.Fingerprint }) {
-				return errors.New("its key is not on record")
+				return errors.New("its key does not belong to a known peer")
 			}
 			return nil
 		},

@@ -29,7 +29,7 @@ func openLog(path string) (*os.File, error) {
 	}
 	if fi, err := os.Stat(path); err == nil && fi.Size() > logLimit {
 		if err := os.Rename(path, path+".1"); err != nil {
-			return nil, fmt.Errorf("move log aside: %w", err)
+			return nil, fmt.Errorf("rotate log: %w", err)
 		}
 	}
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640)
@@ -50,7 +50,7 @@ func trimLog(path string, limit int64) error {
 	kept := copyLog(path, path+".1")
 	// Also when nothing could be kept: the store's data may be on the same disk.
 	if err := os.Truncate(path, 0); err != nil { // it is written at its end, wherever that is
-		return errors.Join(kept, fmt.Errorf("empty log: %w", err))
+		return errors.Join(kept, fmt.Errorf("truncate log: %w", err))
 	}
 	return kept
 }

@@ -80,7 +80,7 @@ func startProcess(c Command, score string, give sockets, record func(processID) 
 func openProcess(pid int) (*process, error) {
 	fd, err := unix.PidfdOpen(pid, unix.PIDFD_NONBLOCK)
 	if err != nil {
-		return nil, fmt.Errorf("hold process %d: %w", pid, err)
+		return nil, fmt.Errorf("open pidfd of process %d: %w", pid, err)
 	}
 	p := &process{pidfd: os.NewFile(uintptr(fd), "pidfd"), obtainedAt: time.Now()}
 	// The start time is read after the descriptor is held: if the pid is used
@@ -208,7 +208,7 @@ func (p *process) sendSignal(sig unix.Signal) error {
 // terminate ends the process, by force when grace is over or hurry closes.
 func (p *process) terminate(ctx context.Context, grace time.Duration) (exitStatus, error) {
 	if err := p.sendSignal(unix.SIGTERM); err != nil {
-		return exitStatus{}, fmt.Errorf("end process %d: %w", p.PID, err)
+		return exitStatus{}, fmt.Errorf("terminate process %d: %w", p.PID, err)
 	}
 	return p.waitOrKill(ctx, grace)
 }

@@ -94,7 +94,7 @@ func (s *Supervisor) watchPulse(ctx context.Context) {
 		now := s.observeDaemon(ctx, pid)
 		now.late = late
 		if p.detectHang(now) {
-			s.cfg.Log.ErrorContext(ctx, "daemon hangs and is replaced", "pid", pid, "beats", p.silentBeats)
+			s.cfg.Log.ErrorContext(ctx, "daemon is unresponsive, restarting it", "pid", pid, "beats", p.silentBeats)
 			_ = s.daemon.requestRestart(errHangs) // it has ended by itself
 		}
 	}
@@ -106,7 +106,7 @@ func (s *Supervisor) trimLogs(ctx context.Context) {
 			continue
 		}
 		if err := trimLog(u.command.Log, logLimit); err != nil {
-			s.cfg.Log.WarnContext(ctx, "log not trimmed", "name", u.name, "error", err)
+			s.cfg.Log.WarnContext(ctx, "cannot trim log", "name", u.name, "error", err)
 		}
 	}
 }

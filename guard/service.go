@@ -40,7 +40,7 @@ func Follow(ctx context.Context, stateDir string, notify func(state string)) err
 			if errors.Is(err, fs.ErrNotExist) { // one that has stopped in order leaves no socket
 				return nil
 			}
-			return errors.New("the guard has failed or was killed: guard.log in the data directory may say why")
+			return errors.New("the guard failed or was killed: check guard.log in the data directory")
 		}
 		select {
 		case <-tick.C:

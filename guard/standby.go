@@ -62,7 +62,7 @@ func (s *onDemand) runWhileWanted(ctx context.Context, leave func() bool) {
 		err := s.run(run, func() bool { return ctx.Err() != nil && leave() })
 		cancel()
 		if err != nil && !errors.Is(err, errDone) {
-			s.log.ErrorContext(ctx, "process on demand gave up", "name", s.name, "error", err)
+			s.log.ErrorContext(ctx, "on-demand process failed, giving up", "name", s.name, "error", err)
 		}
 		if err != nil { // done: there is nothing for it to do until it is wanted anew
 			s.setWanted(false)
@@ -83,6 +83,6 @@ func (s *onDemand) startIfWanted(ctx context.Context) {
 		return
 	}
 	if _, err := s.adoptOrStart(ctx); err != nil {
-		s.log.ErrorContext(ctx, "process on demand not started", "name", s.name, "error", err)
+		s.log.ErrorContext(ctx, "cannot start on-demand process", "name", s.name, "error", err)
 	}
 }

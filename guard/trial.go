@@ -58,12 +58,12 @@ func (s *Supervisor) beginTrial(t Trial) error {
 		err = unix.Access(t.Program, unix.X_OK)
 	}
 	if err != nil {
-		return fmt.Errorf("try program %s: %w", t.Program, err)
+		return fmt.Errorf("try binary %s: %w", t.Program, err)
 	}
 	s.trial.mu.Lock()
 	defer s.trial.mu.Unlock()
 	if s.trial.last != nil && s.trial.last.Failure == "" {
-		return fmt.Errorf("try program %s: %s is being tried", t.Program, s.trial.last.Program)
+		return fmt.Errorf("try binary %s: %s is already on trial", t.Program, s.trial.last.Program)
 	}
 	t.Failure = ""
 	s.trial.last = &trial{t, file, make(chan struct{})}
@@ -91,7 +91,7 @@ func (s *Supervisor) superviseTrials(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case t := <-s.trial.begun:
-			s.cfg.Log.InfoContext(ctx, "another program is tried", "program", t.Program, "within", t.Within)
+			s.cfg.Log.InfoContext(ctx, "trying a new binary", "program", t.Program, "within", t.Within)
 			if failure := s.waitForVerdict(ctx, t); failure != nil {
 				s.endTrial(ctx, t, failure)
 			}
@@ -113,7 +113,7 @@ func (s *Supervisor) endTrial(ctx context.Context, t *trial, failure error) {
 	} else if words := lastLine(s.daemon.command.Log); words != "" {
 		t.Failure += "; the last line of its log: " + words
 	}
-	s.cfg.Log.ErrorContext(ctx, "the program does not work, the one before is started again", "program", t.Program, "reason", t.Failure)
+	s.cfg.Log.ErrorContext(ctx, "the new binary failed, rolling back to the previous one", "program", t.Program, "reason", t.Failure)
 	s.useProgram("", why)
 }
 
@@ -131,7 +131,7 @@ func (s *Supervisor) waitForVerdict(ctx context.Context, t *trial) error {
 		case <-t.kept:
 			return nil
 		case <-late.C:
-			return fmt.Errorf("the peer was not well after %v", t.Within)
+			return fmt.Errorf("the peer was not healthy after %v", t.Within)
 		case <-tick.C:
 		}
 		d := s.daemon.currentState()
@@ -147,7 +147,7 @@ func (s *Supervisor) waitForVerdict(ctx context.Context, t *trial) error {
 		case s.observeDaemon(ctx, d.PID).answered:
 			answered = d.PID
 		case time.Since(d.Since) > 2*s.cfg.Beat:
-			return fmt.Errorf("its daemon has not answered for %v: %w", 2*s.cfg.Beat, errHangs)
+			return fmt.Errorf("its daemon has not responded for %v: %w", 2*s.cfg.Beat, errHangs)
 		}
 	}
 }
@@ -158,10 +158,10 @@ func (s *Supervisor) keepProgram() error {
 	defer s.trial.mu.Unlock()
 	t := s.trial.last
 	if t == nil || t.Failure != "" {
-		return errors.New("keep program: none is being tried")
+		return errors.New("keep binary: none is on trial")
 	}
 	if now, err := os.Stat(t.Program); err != nil || !os.SameFile(now, t.file) {
-		return fmt.Errorf("keep program: %s was replaced while it was tried", t.Program)
+		return fmt.Errorf("keep binary: %s was replaced during its trial", t.Program)
 	}
 	own := s.cfg.Daemon.Path
 	// Both names have a whole program at every moment.
@@ -177,7 +177,7 @@ func (s *Supervisor) keepProgram() error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("keep program %s: %w", own, err)
+		return fmt.Errorf("keep binary %s: %w", own, err)
 	}
 	return nil
 }

@@ -53,8 +53,8 @@ func TestAProgramOnTrialThatFailsIsGivenUp(t *testing.T) {
 	}{
 		"ends":    {time.Minute, "ends again and again (exit status 0)"},
 		"refuses": {time.Minute, "skein: it refuses"},
-		"hangs":   {time.Minute, "has not answered"},
-		"unwell":  {time.Second, "was not well after 1s"},
+		"hangs":   {time.Minute, "has not responded"},
+		"unwell":  {time.Second, "was not healthy after 1s"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

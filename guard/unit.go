@@ -40,7 +40,7 @@ type unit struct {
 
 // The causes with which a unit's wait is broken off to replace the process.
 var (
-	errRestart = errors.New("restart asked for")
+	errRestart = errors.New("restart requested")
 	errHangs   = errors.New("it hangs")
 )
 
@@ -55,7 +55,7 @@ type ConfigError struct {
 
 func (e *ConfigError) Error() string {
 	if e.Message == "" {
-		return "the daemon refuses its configuration"
+		return "the daemon rejected its configuration"
 	}
 	return e.Message
 }
@@ -70,7 +70,7 @@ func (u *unit) run(ctx context.Context, leave func() bool) error {
 		p, err := u.adoptOrStart(ctx)
 		tried()
 		if err != nil {
-			u.log.ErrorContext(ctx, "process not started", "name", u.name, "error", err)
+			u.log.ErrorContext(ctx, "cannot start process", "name", u.name, "error", err)
 			u.recordExit("not started: " + err.Error())
 			u.waitForBackoff(ctx, 0)
 			continue
@@ -151,7 +151,7 @@ func (u *unit) adoptRecordedProcess(ctx context.Context) (*process, error) {
 		return nil, err
 	}
 	if !u.adoptsAny && known.Command != u.command.hashCommand() {
-		u.log.InfoContext(ctx, "process of an earlier command ends", "name", u.name, "pid", p.PID)
+		u.log.InfoContext(ctx, "stopping process because its command changed", "name", u.name, "pid", p.PID)
 		_, err := p.terminate(ctx, u.grace)
 		return nil, err
 	}
@@ -180,7 +180,7 @@ func (u *unit) requestRestart(why error) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.running == nil || u.interrupt == nil {
-		return fmt.Errorf("restart %s: it does not run now and is started again by itself", u.name)
+		return fmt.Errorf("restart %s: it is not running and will be started automatically", u.name)
 	}
 	u.interrupt(why)
 	return nil

@@ -129,7 +129,7 @@ func RunWatchdog(ctx context.Context, cfg Config) error {
 		return err
 	}
 	if n := len(w.buildReport().Pods); n > 0 {
-		return fmt.Errorf("watchdog: told to end while it has %d pods", n)
+		return fmt.Errorf("watchdog: asked to stop while it still watches %d pods", n)
 	}
 	return nil
 }
@@ -145,7 +145,7 @@ func newWatchdog(ctx context.Context, cfg Config) (*watchdog, error) {
 	}
 	st, err := readWatchdogState(cfg.StateDir, boot)
 	if err != nil { // the daemon names all pods again
-		log.ErrorContext(ctx, "watchdog begins without what the last one left", "error", err)
+		log.ErrorContext(ctx, "watchdog is starting without its previous state", "error", err)
 	}
 	tree, err := openCgroups()
 	if err != nil {
@@ -228,7 +228,7 @@ func (w *watchdog) renewWhileNeeded(ctx context.Context) {
 			}
 			if fails != (err != nil) && ctx.Err() == nil {
 				fails = err != nil
-				w.log.InfoContext(ctx, "the lease of pods that must not run twice", "renewed", !fails, "error", err)
+				w.log.InfoContext(ctx, "fencing lease renewal status changed", "renewed", !fails, "error", err)
 			}
 		}
 		select {
@@ -264,13 +264,13 @@ func (w *watchdog) renewLease(ctx context.Context, asked fencing.Uptime, d time.
 	unsaved := w.saveLocked()
 	if (unsaved != nil) != w.unsaved {
 		w.unsaved = unsaved != nil
-		w.log.WarnContext(ctx, "the lease that the next watchdog would go on with", "saved", !w.unsaved, "error", unsaved)
+		w.log.WarnContext(ctx, "fencing lease persistence status changed", "saved", !w.unsaved, "error", unsaved)
 	}
 	if before.Term == w.state.Lease.Term {
 		unsaved = nil
 	}
 	if err := errors.Join(unsaved, w.setTimerLocked()); err != nil {
-		w.log.ErrorContext(ctx, "lease not used", "error", err)
+		w.log.ErrorContext(ctx, "cannot use the renewed lease", "error", err)
 		w.state.Lease = before
 		return false
 	}
@@ -320,7 +320,7 @@ func (w *watchdog) enforceLease(ctx context.Context) error {
 		}
 		// Without a lease the timer is not set, and the first one ends no read: it sets it.
 		if _, err := w.timer.Read(make([]byte, 8)); err != nil && ctx.Err() == nil {
-			return fmt.Errorf("wait for the end of the lease: %w", err)
+			return fmt.Errorf("wait for the lease to expire: %w", err)
 		}
 	}
 	return nil
@@ -340,7 +340,7 @@ func (w *watchdog) sweepLocked(ctx context.Context) (again bool) {
 	}
 	for name, err := range killed {
 		if err != nil {
-			w.log.ErrorContext(ctx, "pod not ended", "pod", name, "error", err)
+			w.log.ErrorContext(ctx, "cannot kill pod", "pod", name, "error", err)
 		}
 		w.noteEndedLocked(ctx, name)
 	}
@@ -359,9 +359,9 @@ func (w *watchdog) noteEndedLocked(ctx context.Context, pod string) {
 		return
 	}
 	e.Pods = append(e.Pods, pod)
-	w.log.WarnContext(ctx, "pod ended: no peer could renew the lease", "pod", pod)
+	w.log.WarnContext(ctx, "pod killed: no peer could renew the lease", "pod", pod)
 	if err := w.saveLocked(); err != nil {
-		w.log.WarnContext(ctx, "end of a pod not written down", "error", err)
+		w.log.WarnContext(ctx, "cannot record that a pod was killed", "error", err)
 	}
 }
 
@@ -376,7 +376,7 @@ func (w *watchdog) dropEndedPods(ctx context.Context) {
 	})
 	if len(w.state.Pods) != before {
 		if err := w.saveLocked(); err != nil {
-			w.log.WarnContext(ctx, "list of pods not written down", "error", err)
+			w.log.WarnContext(ctx, "cannot save the list of pods", "error", err)
 		}
 	}
 }

@@ -34,7 +34,7 @@ type WatchdogReport struct {
 }
 
 // ErrNoLease says that no peer allows the machine to run a pod that must not run twice.
-var ErrNoLease = errors.New("no lease: the mesh does not answer, or takes this machine for lost")
+var ErrNoLease = errors.New("no lease: the cluster is not responding, or considers this machine lost")
 
 func watchdogSocket(stateDir string) string { return filepath.Join(stateDir, "watchdog.sock") }
 
@@ -109,7 +109,7 @@ func (w *watchdog) allowPod(ctx context.Context, uid string, p FencedPod) error 
 		if known { // its other containers run
 			w.state.Pods[uid] = before
 		}
-		return fmt.Errorf("write down pod %s: %w", p.Name, err)
+		return fmt.Errorf("record pod %s: %w", p.Name, err)
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func (w *watchdog) releasePod(uid string) error {
 	delete(w.state.Pods, uid)
 	if err := w.saveLocked(); err != nil {
 		w.state.Pods[uid] = p // the next watchdog would end it
-		return fmt.Errorf("let go of pod %s: %w", p.Name, err)
+		return fmt.Errorf("release pod %s: %w", p.Name, err)
 	}
 	return nil
 }
@@ -159,7 +159,7 @@ func (s *Supervisor) watchWatchdog(ctx context.Context) {
 		_, err := AskWatchdog(asking, s.cfg.StateDir, WatchdogRequest{})
 		cancel()
 		if errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() == nil && s.watchdog.currentState().PID == pid {
-			s.cfg.Log.ErrorContext(ctx, "watchdog hangs and is replaced", "pid", pid)
+			s.cfg.Log.ErrorContext(ctx, "watchdog is unresponsive, restarting it", "pid", pid)
 			_ = s.watchdog.requestRestart(errHangs) // it has ended by itself
 		}
 	}
