@@ -257,7 +257,7 @@ func (d Dir) Ensure(k *Keyring, m Machine, now time.Time) (all map[Use]Pair, ren
 }
 
 // ErrNotKept says that certificates could not be written: the disk may be full.
-var ErrNotKept = errors.New("renewed certificates are not on the disk")
+var ErrNotKept = errors.New("cannot save renewed certificates to disk")
 
 // Renew makes m's certificate for use around the key of old, or around a new
 // key if old is empty.

@@ -129,7 +129,7 @@ func (k *Keyring) signPair(a Authority, t *x509.Certificate, key *ecdsa.PrivateK
 func (k *Keyring) signChain(a Authority, t *x509.Certificate, pub any, now time.Time) ([]byte, error) {
 	ca := k.Signer(a)
 	if ca.Key == nil {
-		return nil, fmt.Errorf("sign certificate for %s: authority %s is missing", t.Subject.CommonName, a)
+		return nil, fmt.Errorf("sign certificate for %s: CA %s is missing", t.Subject.CommonName, a)
 	}
 	serial, err := newSerial()
 	if err != nil {
@@ -263,11 +263,11 @@ func newCA(a Authority, cluster string, now time.Time) (CA, error) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, t, t, &key.PublicKey, key)
 	if err != nil {
-		return CA{}, fmt.Errorf("make authority %s: %w", a, err)
+		return CA{}, fmt.Errorf("create CA %s: %w", a, err)
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return CA{}, fmt.Errorf("parse authority %s: %w", a, err)
+		return CA{}, fmt.Errorf("parse CA %s: %w", a, err)
 	}
 	return CA{Cert: cert, Key: key}, nil
 }

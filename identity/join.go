@@ -183,7 +183,7 @@ func (k *Keyring) SignJoin(m Machine, requests map[Use][]byte, now time.Time) (m
 	pubs := make(map[Use]*ecdsa.PublicKey)
 	for use, data := range requests {
 		if !slices.Contains(JoinUses(), use) {
-			return nil, fmt.Errorf("certificate request %q: joiners may not ask for it", use)
+			return nil, fmt.Errorf("certificate request %q: a joining machine may not request it", use)
 		}
 		pub, err := requestKey(data)
 		if err != nil {
@@ -280,7 +280,7 @@ func (b Bundle) Pairs(keys map[Use][]byte) (map[Use]Pair, error) {
 		pairs[use] = p
 	}
 	if _, ok := pairs[UsePeer]; !ok {
-		return nil, errors.New("the reply holds no peer certificate")
+		return nil, errors.New("the reply contains no peer certificate")
 	}
 	return pairs, nil
 }

@@ -161,10 +161,10 @@ func (k *Keyring) checkComplete() error {
 	for _, a := range Authorities() {
 		ca, ok := k.CAs[a]
 		if !ok || ca.Key == nil {
-			return fmt.Errorf("keyring: authority %s is missing", a)
+			return fmt.Errorf("keyring: CA %s is missing", a)
 		}
 		if !ca.Cert.IsCA || !ca.Key.PublicKey.Equal(ca.Cert.PublicKey) {
-			return fmt.Errorf("keyring: certificate and key of authority %s do not belong together", a)
+			return fmt.Errorf("keyring: certificate and key of CA %s do not match", a)
 		}
 	}
 	if k.ServiceAccount == nil || len(k.Sealing) == 0 || len(k.Gossip) == 0 {

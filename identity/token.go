@@ -91,9 +91,9 @@ func ParseToken(s string) (Token, error) {
 	case len(parts) != 4:
 		return bad(fmt.Sprintf("it has %d parts, not 4", len(parts)))
 	case !isTokenPart(parts[1], idLen):
-		return bad(fmt.Sprintf("its id is not %d of a-z and 0-9", idLen))
+		return bad(fmt.Sprintf("its id is not %d characters of a-z and 0-9", idLen))
 	case !isTokenPart(parts[2], secretLen):
-		return bad(fmt.Sprintf("its secret is not %d of a-z and 0-9", secretLen))
+		return bad(fmt.Sprintf("its secret is not %d characters of a-z and 0-9", secretLen))
 	}
 	if sum, err := hex.DecodeString(parts[3]); err != nil || len(sum) != 32 {
 		return bad("its hash is not 64 hex digits; was it cut off?")

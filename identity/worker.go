@@ -65,7 +65,7 @@ func IsWorkerRequest(requests map[Use][]byte) bool {
 // certificates signs workers', which have the worker's name: it would pass for one of them.
 func CheckWorkerName(name member.Name) error {
 	if slices.Contains(apiDNSNames(Machine{}), string(name)) {
-		return fmt.Errorf("worker name %q: it is a name of API servers", name)
+		return fmt.Errorf("worker name %q: it is reserved for API servers", name)
 	}
 	return nil
 }
@@ -158,7 +158,7 @@ func (d Dir) PutWorker(b WorkerBundle, key []byte) (*WorkerKeys, error) {
 		}
 	}
 	if b.Cluster.ID == "" {
-		return nil, errors.New("the reply names no cluster")
+		return nil, errors.New("the reply contains no cluster id")
 	}
 	if err := atomicfile.MkdirAll(string(d), 0o700); err != nil {
 		return nil, fmt.Errorf("write keys: %w", err)
