@@ -63,7 +63,7 @@ func (d *Dialer) openLink(ctx context.Context, raw net.Conn, proto Protocol, wan
 		return nil, fmt.Errorf("handshake: %w", err)
 	}
 	if got := t.ConnectionState().NegotiatedProtocol; got != string(proto) {
-		return nil, fmt.Errorf("handshake: %s is not spoken there", proto)
+		return nil, fmt.Errorf("handshake: the peer does not support %s", proto)
 	}
 	return d.creds.sendHello(ctx, t, want)
 }

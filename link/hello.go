@@ -117,9 +117,9 @@ func (p Protocol) connects(a, b Mesh) bool { return a == b || p.goesByKey() && a
 // describeMeshMismatch says which of cluster and incarnation differ.
 func describeMeshMismatch(there, here Mesh) string {
 	if there.Cluster != here.Cluster {
-		return fmt.Sprintf("the peer is of cluster %s, this one of %s", there.Cluster, here.Cluster)
+		return fmt.Sprintf("the peer belongs to cluster %s, this one to %s", there.Cluster, here.Cluster)
 	}
-	return fmt.Sprintf("the peer is of incarnation %s, this one of %s; one of them was left out of a recovery", there.Incarnation, here.Incarnation)
+	return fmt.Sprintf("the peer belongs to incarnation %s, this one to %s; one of them was left out of a recovery", there.Incarnation, here.Incarnation)
 }
 
 func setHandshakeDeadline(ctx context.Context, c net.Conn) error {

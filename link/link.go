@@ -111,9 +111,9 @@ var (
 	// ErrRefused is wrapped when the other end does not accept this peer.
 	ErrRefused = errors.New("refused by the peer")
 	// ErrOtherPeer is wrapped when an address leads to another peer than the wanted one.
-	ErrOtherPeer = errors.New("another peer answers there")
+	ErrOtherPeer = errors.New("a different peer answered at that address")
 	// ErrOtherMesh is wrapped when the ends are of different clusters or incarnations.
-	ErrOtherMesh = errors.New("other cluster or incarnation")
+	ErrOtherMesh = errors.New("different cluster or incarnation")
 	// ErrPortInUse is wrapped when the port is taken.
 	ErrPortInUse = errors.New("port is in use")
 )
@@ -198,7 +198,7 @@ func ListenPacket(ctx context.Context, address string) (net.PacketConn, error) {
 
 func listenError(network, address string, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("listen on %s %s: %w: another program, or another peer on this machine, has it", network, address, ErrPortInUse)
+		return fmt.Errorf("listen on %s %s: %w: another program, or another peer on this machine, is using it", network, address, ErrPortInUse)
 	}
 	return fmt.Errorf("listen on %s %s: %w", network, address, err)
 }

@@ -230,7 +230,7 @@ func (p *Port) servePeer(ctx context.Context, c net.Conn) error {
 	}
 	q, ok := p.peerQueues[Protocol(t.ConnectionState().NegotiatedProtocol)]
 	if !ok {
-		return errors.New("handshake: no protocol was agreed on")
+		return errors.New("handshake: no protocol was negotiated")
 	}
 	conn, err := p.cfg.replyToHello(ctx, t)
 	if err != nil {

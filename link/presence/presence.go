@@ -195,7 +195,7 @@ func (s *Session) readMessages(receive func(Message) error) error {
 }
 
 // ErrHungUp says that the other end has closed the connection.
-var ErrHungUp = errors.New("the other end has hung up")
+var ErrHungUp = errors.New("the other end closed the connection")
 
 // patientReader waits for Silence at most before each read.
 type patientReader struct{ net.Conn }
