@@ -36,7 +36,7 @@ func importArchive(ctx context.Context, client *containerd.Client, r io.Reader) 
 		own := platforms.DefaultString()
 		return nil, fmt.Errorf("the archive is for %s, and this machine is %s: build or pull it with --platform %s", strings.Join(filter.refused, " and "), own, own)
 	case err == nil && len(imported) == 0 && len(nameless) > 0:
-		return nil, fmt.Errorf("the archive calls its image only %q, by which no pod can ask for it: save it as NAME:TAG", nameless[0])
+		return nil, fmt.Errorf("the archive names its image only %q, which pods cannot refer to: save it as NAME:TAG", nameless[0])
 	}
 	return imported, err
 }

@@ -25,7 +25,7 @@ const (
 var errNoHolder = errors.New("no peer that has the image can send it now")
 
 // errBusyHolder is returned for a peer that has too many transfers.
-var errBusyHolder = errors.New("the peer has other transfers")
+var errBusyHolder = errors.New("the peer is busy with other transfers")
 
 // holderSet are the peers from which an image is fetched. One that fails is left out
 // from then on.
@@ -96,7 +96,7 @@ func (b *blobReader) Read(p []byte) (int, error) {
 // Seek implements io.Seeker, for transfers that begin where an earlier one ended.
 func (b *blobReader) Seek(offset int64, whence int) (int64, error) {
 	if whence != io.SeekStart {
-		return b.offset, errors.New("seek content: only from its start")
+		return b.offset, errors.New("seek content: only io.SeekStart is supported")
 	}
 	b.offset = offset
 	return offset, b.Close()

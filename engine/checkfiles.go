@@ -87,7 +87,7 @@ func checkHostsFile(raw []byte) error {
 		for _, unknown := range strict.Errors {
 			line, _ := unknown.Position()
 			name := unknown.Key()
-			keys = append(keys, fmt.Sprintf("line %d: containerd knows no key %s", line, strings.Join(name[max(0, len(name)-1):], "")))
+			keys = append(keys, fmt.Sprintf("line %d: unknown containerd key %s", line, strings.Join(name[max(0, len(name)-1):], "")))
 		}
 		return errors.New(strings.Join(keys, ", "))
 	}
@@ -101,7 +101,7 @@ func checkHostsFile(raw []byte) error {
 			}
 		}
 		if _, err := time.ParseDuration(host.DialTimeout); err != nil && host.DialTimeout != "" {
-			return errors.New("dial_timeout is no duration such as 5s, " + ignored)
+			return errors.New("dial_timeout is not a duration such as 5s, " + ignored)
 		}
 	}
 	return nil

@@ -18,7 +18,7 @@ func TestRegistryFilesThatContainerdPassesOverAreNamed(t *testing.T) {
 		{"a/hosts.toml.bak", "old", ""},
 		{"a/hosts.toml", "\ufeff" + mirror, "byte order mark"},
 		{"a/hosts.toml", "\n[host.http://a]", "hosts.toml: line 2: "},
-		{"a/hosts.toml", mirror + "skip-verify = true\ninsecure = true", "line 2: containerd knows no key skip-verify, line 3: containerd knows no key insecure"},
+		{"a/hosts.toml", mirror + "skip-verify = true\ninsecure = true", "line 2: unknown containerd key skip-verify, line 3: unknown containerd key insecure"},
 		{"a/hosts.toml", mirror + `capabilities = ["pull, resolve"]`, "a capability"},
 		{"a/hosts.toml", mirror + `ca = "missing.crt"`, "missing.crt"},
 		{"a/ca.crt", "no certificate", "ca.crt"},

@@ -138,7 +138,7 @@ func TestAnEngineThatAcceptsAndNeverAnswersIsFound(t *testing.T) {
 	must(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	if err := e.Probe(ctx); err == nil || !strings.Contains(err.Error(), socket+" accepts connections and does not answer") {
+	if err := e.Probe(ctx); err == nil || !strings.Contains(err.Error(), socket+" accepts connections but does not respond") {
 		t.Errorf("an engine that hangs: %v", err)
 	}
 }

@@ -167,7 +167,7 @@ func (c *Copies) Prefetch(ctx context.Context, auth *runtimeapi.AuthConfig) (rel
 	x, nothing := c.exchange, func() {}
 	target, err := x.cfg.Engine.resolveImage(ctx, c.name, auth)
 	if err != nil {
-		x.cfg.Log.DebugContext(ctx, "image is not asked for from peers", "image", c.name, "err", err)
+		x.cfg.Log.DebugContext(ctx, "not requesting image from peers", "image", c.name, "err", err)
 		return nothing
 	}
 	client, err := x.cfg.Engine.openContainerd()
@@ -176,7 +176,7 @@ func (c *Copies) Prefetch(ctx context.Context, auth *runtimeapi.AuthConfig) (rel
 	}
 	_, unlease, err := c.fetchContent(ctx, client, target, false)
 	if err != nil {
-		x.cfg.Log.DebugContext(ctx, "image does not come from peers", "image", c.name, "err", err)
+		x.cfg.Log.DebugContext(ctx, "cannot get image from peers", "image", c.name, "err", err)
 		_ = client.Close() // only a connection
 		return nothing
 	}

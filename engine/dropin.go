@@ -84,7 +84,7 @@ func parseDropIn(text []byte, s containerdSettings) (dropIn, error) {
 	}
 	d.ignored = listKeys(tree, "")
 	if len(d.Handlers)+len(d.refused) == 0 && d.Default == "" && len(d.ignored) > 0 {
-		return d, errors.New("it has no runtime handler, and nothing else is taken from a drop-in")
+		return d, errors.New("it defines no runtime handler, and other settings in a drop-in are ignored")
 	}
 	return d, nil
 }
@@ -113,7 +113,7 @@ func listKeys(table map[string]any, prefix string) (keys []string) {
 func parseHandler(name string, table map[string]any, s containerdSettings) (handler, error) {
 	var h handler
 	if errs := validation.IsDNS1123Label(name); len(errs) > 0 {
-		return h, errors.New("no RuntimeClass can name it: it must be a DNS label")
+		return h, errors.New("a RuntimeClass cannot refer to it: the name must be a DNS label")
 	}
 	if mode, ok := table["sandbox_mode"]; ok { // its name in version 2
 		table["sandboxer"] = mode

@@ -91,7 +91,7 @@ func New(cfg Config) (*Engine, error) {
 		return nil, fmt.Errorf("engine directories %q and %q: want absolute paths", cfg.DataDir, cfg.StateDir)
 	}
 	if len(cfg.StateDir) > maxStateDir {
-		return nil, fmt.Errorf("state directory %s: %d bytes, but the sockets in it leave room for %d", cfg.StateDir, len(cfg.StateDir), maxStateDir)
+		return nil, fmt.Errorf("state directory %s: the path is %d bytes long, but socket path limits allow only %d", cfg.StateDir, len(cfg.StateDir), maxStateDir)
 	}
 	if cfg.CNIConfDir == "" {
 		e.cfg.CNIConfDir = filepath.Join(cfg.DataDir, "cni", "net.d")
@@ -211,7 +211,7 @@ func (e *Engine) Prepare(ctx context.Context) error {
 		return err
 	}
 	if s.RestrictOOMScore {
-		e.log.WarnContext(ctx, "no permission to lower oom scores, pods keep at least this process' own")
+		e.log.WarnContext(ctx, "no permission to lower oom scores, so pods cannot have a lower score than this process")
 	}
 	return nil
 }

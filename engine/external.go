@@ -91,11 +91,11 @@ func (e *Engine) CheckSettings(ctx context.Context) error {
 func (e *Engine) judgeSettings(s externalSettings) error {
 	switch socket := socketPath(e.Endpoint()); {
 	case s.systemdCgroups:
-		return hint.Add(fmt.Errorf("the engine at %s leaves cgroups to systemd, and skein makes those of pods itself", socket),
+		return hint.Add(fmt.Errorf("the engine at %s uses the systemd cgroup driver, but skein needs cgroupfs", socket),
 			`set SystemdCgroup = false for containerd, cgroup_manager = "cgroupfs" for CRI-O`)
 	case s.confDir != "" && filepath.Clean(s.confDir) != e.cfg.CNIConfDir:
-		return hint.Add(fmt.Errorf("the engine at %s looks for the pods' network in %s, not in %s", socket, s.confDir, e.cfg.CNIConfDir),
-			"say --cni-conf-dir "+s.confDir)
+		return hint.Add(fmt.Errorf("the engine at %s reads its CNI configuration from %s, not from %s", socket, s.confDir, e.cfg.CNIConfDir),
+			"use --cni-conf-dir "+s.confDir)
 	}
 	return nil
 }
@@ -168,7 +168,7 @@ func (e *Engine) forEachPod(ctx context.Context, labels map[string]string, act f
 			err = errors.Join(err, act(c, pod.GetId()))
 		}
 		if err != nil {
-			return fmt.Errorf("end pods in %s: %w", socketPath(e.Endpoint()), err)
+			return fmt.Errorf("stop pods in %s: %w", socketPath(e.Endpoint()), err)
 		}
 		return nil
 	})

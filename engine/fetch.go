@@ -116,7 +116,7 @@ func (e *Engine) Remove(ctx context.Context, name string) (removed Image, err er
 		}
 		removed = fromCRIImage(i)
 		if slices.Contains(removed.Names, PauseImage) {
-			return fmt.Errorf("image %s: %w: every pod begins with it", name, ErrImageInUse)
+			return fmt.Errorf("image %s: %w: it is the sandbox image of every pod", name, ErrImageInUse)
 		}
 		if err := e.checkImageUnused(ctx, name, i); err != nil {
 			return err

@@ -77,7 +77,7 @@ func (e *Engine) FollowDropIns(ctx context.Context, restart func(context.Context
 		case "":
 			report(nil)
 		default:
-			e.log.ErrorContext(ctx, "drop-ins of containerd are not carried out as they are", "problems", text)
+			e.log.ErrorContext(ctx, "some containerd drop-ins cannot be applied as written", "problems", text)
 			report(errors.New(text))
 		}
 		told = text
@@ -109,7 +109,7 @@ func (e *Engine) syncHandlers(ctx context.Context, restart func(context.Context)
 	} else if _, err := os.Stat(unread); errors.Is(err, fs.ErrNotExist) {
 		return problems, nil
 	}
-	e.log.InfoContext(ctx, "containerd restarts with other runtime handlers", "handlers", slices.Sorted(maps.Keys(set.Handlers)), "ignoredSettings", ignored)
+	e.log.InfoContext(ctx, "restarting containerd because the runtime handlers changed", "handlers", slices.Sorted(maps.Keys(set.Handlers)), "ignoredSettings", ignored)
 	if err := restart(ctx); err != nil {
 		return nil, fmt.Errorf("restart containerd: %w", err)
 	}
@@ -153,7 +153,7 @@ func (e *Engine) readDropIns(ctx context.Context) (set handlerSet, ignored, prob
 	}
 	if _, ok := set.Handlers[set.Default]; !ok {
 		if set.Default != "" && set.Default != ownHandler {
-			problems = append(problems, fmt.Sprintf("default_runtime_name %s: there is no such handler, it is %s", set.Default, ownHandler))
+			problems = append(problems, fmt.Sprintf("default_runtime_name %s: no such handler, using %s", set.Default, ownHandler))
 		}
 		set.Default = ""
 	}
@@ -227,7 +227,7 @@ func (e *Engine) keepUsedHandlers(ctx context.Context, loaded, wanted map[string
 		}
 		if used {
 			wanted[name] = loaded[name]
-			problems = append(problems, "handler "+name+" stays as it was until its pods have gone")
+			problems = append(problems, "handler "+name+" is left unchanged until its pods are gone")
 		}
 	}
 	return problems

@@ -45,7 +45,7 @@ func (x *Exchange) TakeImported(ctx context.Context, name string) error {
 	}
 	id, err := x.cfg.Engine.imageID(ctx, name)
 	if err == nil && id == "" {
-		return fmt.Errorf("image %s: %w, nor has another peer", name, ErrNoImage)
+		return fmt.Errorf("image %s: %w, and no other peer has it", name, ErrNoImage)
 	}
 	return err
 }
@@ -85,7 +85,7 @@ func (x *Exchange) catchUp(ctx context.Context) {
 	}
 	for _, name := range names {
 		if err := x.TakeImported(ctx, name); err != nil && ctx.Err() == nil {
-			x.cfg.Log.WarnContext(ctx, "an image that was imported elsewhere is not here yet", "image", name, "err", err)
+			x.cfg.Log.WarnContext(ctx, "an image imported on another peer has not arrived yet", "image", name, "err", err)
 		}
 	}
 }

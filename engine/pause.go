@@ -28,7 +28,7 @@ const PauseImage = "skein.dev/pause:1"
 func (e *Engine) EnsurePause(ctx context.Context) error {
 	err := e.importPause(ctx)
 	if err != nil && !e.Embedded() {
-		e.log.DebugContext(ctx, "the external runtime does not take the sandbox image", "err", err)
+		e.log.DebugContext(ctx, "cannot import the sandbox image into the external runtime", "err", err)
 		return nil
 	}
 	return err

@@ -43,7 +43,7 @@ func (e *Engine) Probe(ctx context.Context) error {
 	}
 	defer conn.Close()
 	if _, err := runtimeapi.NewRuntimeServiceClient(conn).Version(ctx, &runtimeapi.VersionRequest{}); err != nil {
-		return fmt.Errorf("%s accepts connections and does not answer: %s", socketPath(e.Endpoint()), status.Convert(err).Message())
+		return fmt.Errorf("%s accepts connections but does not respond: %s", socketPath(e.Endpoint()), status.Convert(err).Message())
 	}
 	return nil
 }

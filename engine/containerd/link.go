@@ -46,7 +46,7 @@ func linkSocket(ctx context.Context, socket, link string, anotherInstalled bool)
 		}
 	}
 	if err := os.Link(socket, link); err != nil {
-		fmt.Fprintln(os.Stderr, "agents do not find containerd's socket:", err)
+		fmt.Fprintln(os.Stderr, "node agents will not find containerd's socket:", err)
 	}
 }
 

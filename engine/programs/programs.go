@@ -38,7 +38,7 @@ const (
 func All() []string { return []string{Guard, CNI, Shim, Runc, Pause} }
 
 // ErrNotBuilt is returned if this binary was linked before `make programs`.
-var ErrNotBuilt = errors.New("this skein was built without it (run: make programs, then build again)")
+var ErrNotBuilt = errors.New("this binary was built without it (run `make programs`, then build again)")
 
 // Read returns the content of a program.
 func Read(name string) ([]byte, error) {
