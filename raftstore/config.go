@@ -103,7 +103,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, errors.New("raftstore: config: no data directory")
 	}
 	if (c.Raft.Listener == nil) != (c.PeerRPC.Listener == nil) {
-		return c, errors.New("raftstore: config: Raft and PeerRPC need a network both or neither")
+		return c, errors.New("raftstore: config: Raft and PeerRPC must both have a network, or neither")
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)

@@ -19,7 +19,7 @@ func TestConfigSaysWhatIsWrong(t *testing.T) {
 		{"a storage needs a server id", Config{Name: "p", Storage: &Storage{}}, "no data directory"},
 		{"with it no directory", Config{Name: "p", Storage: &Storage{}, ServerID: "s"}, ""},
 		{"without a name no role can be held", Config{Dir: "d"}, "no name"},
-		{"raft alone cannot carry proposals", Config{Name: "p", Dir: "d", Raft: Network{Listener: l}}, "both or neither"},
+		{"raft alone cannot carry proposals", Config{Name: "p", Dir: "d", Raft: Network{Listener: l}}, "must both have a network, or neither"},
 	} {
 		_, err := c.config.withDefaults()
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {

@@ -69,7 +69,7 @@ func openFiles(dir string, id member.ServerID, log *slog.Logger) (*Storage, erro
 		return nil, err
 	}
 	if err := removeSnapshotParts(dir); err != nil { // the log's lock keeps out whoever might be writing one
-		log.Warn("cannot remove snapshots that were cut off", "err", err)
+		log.Warn("cannot remove incomplete snapshots", "err", err)
 	}
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, newRaftLogger(log))
 	if err != nil {
@@ -295,7 +295,7 @@ func (d *disk) retryUntilWritten(what string, write func() error) error {
 		d.recordWrite(err)
 		if !warned {
 			ctx := context.Background() //nolint:forbidigo // raft's StableStore has no context
-			d.log.ErrorContext(ctx, "cannot write to disk, peer is silent until it can", "what", what, "err", err)
+			d.log.ErrorContext(ctx, "cannot write to disk, peer will not respond until it can", "what", what, "err", err)
 		}
 		select {
 		case <-d.closed:
@@ -362,7 +362,7 @@ func (d *disk) replayLog(m stateMachine, all bool) error {
 		if isVersionError(unread) {
 			why = ErrOtherVersion
 		}
-		return fmt.Errorf("%w: the newest snapshot cannot be read, and the log does not reach from the one before to it: it has %d to %d, wanted %d to %d",
+		return fmt.Errorf("%w: the newest snapshot cannot be read, and the log does not cover the gap from the previous one: it has %d to %d, need %d to %d",
 			why, first, last, restored+1, newest)
 	}
 	size := 0

@@ -78,5 +78,5 @@ func (k entryKeys) openEntry(l *raft.Log) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("open entry %d of a witness: no key of this peer has sealed it", l.Index)
+	return fmt.Errorf("open entry %d from a witness: none of this peer's keys can decrypt it", l.Index)
 }

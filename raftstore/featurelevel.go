@@ -27,7 +27,7 @@ func (s *Store) raiseFeatureLevel(ctx context.Context, t *leaderTerm) {
 			return
 		}
 		if common := s.reports.CommonFeatureLevel(fullServers(servers)); common > st.Level && st.Incarnation != "" {
-			s.log.InfoContext(ctx, "all peers have a program that knows more: the mesh uses it", "featureLevel", common)
+			s.log.InfoContext(ctx, "all peers support a higher feature level, enabling it", "featureLevel", common)
 			s.commitCommand(ctx, fsm.Command{Level: common})
 		}
 		select {

@@ -65,7 +65,7 @@ func readFrame(r *bufio.Reader) (frame, error) {
 // Errors that peers tell each other.
 var (
 	errNotLeader   = errors.New("not the leader")
-	errUnreachable = errors.New("peer is out of reach")
+	errUnreachable = errors.New("peer is unreachable")
 	errUndelivered = errors.New("not sent") // for sure
 	errRefused     = errors.New("refused by peer")
 )

@@ -168,7 +168,7 @@ func (s *Store) commitCommand(ctx context.Context, c fsm.Command) {
 		return
 	}
 	if err := s.committer.commitAndWait(ctx, []fsm.Item{fsm.EncodeCommand(c)}); err != nil && ctx.Err() == nil {
-		s.log.WarnContext(ctx, "a command of the store's leader was not committed", "err", err)
+		s.log.WarnContext(ctx, "a command from the store's leader was not committed", "err", err)
 	}
 }
 

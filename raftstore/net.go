@@ -132,7 +132,7 @@ func (a textAddr) String() string { return string(a) }
 func verifyPeer(c net.Conn, id member.ServerID) (net.Conn, error) {
 	if far, ok := c.(Identified); !ok || far.RemoteServerID() != id {
 		_ = c.Close()
-		return nil, fmt.Errorf("dial peer %s: somebody else answers", id)
+		return nil, fmt.Errorf("dial peer %s: a different peer answered", id)
 	}
 	return c, nil
 }
@@ -145,7 +145,7 @@ func admitMember(c net.Conn, m *membership, log *slog.Logger) *memberConn {
 		return &memberConn{Conn: c, id: far.RemoteServerID(), members: m}
 	}
 	ctx := context.Background() //nolint:forbidigo // accepting has no context
-	log.WarnContext(ctx, "refused a connection of no member", "remote", c.RemoteAddr().String(), "identified", ok)
+	log.WarnContext(ctx, "refused a connection from a non-member", "remote", c.RemoteAddr().String(), "identified", ok)
 	_ = c.Close()
 	return nil
 }

@@ -131,7 +131,7 @@ func (s *Store) Current(ctx context.Context) (store.View, error) {
 			return nil, store.ErrClosed
 		}
 		if s.diverged.Load() {
-			return nil, fmt.Errorf("read: this peer's data are wrong: %w", store.ErrClosed)
+			return nil, fmt.Errorf("read: this peer's data is inconsistent: %w", store.ErrClosed)
 		}
 		if f := s.machine.State().Frozen; f != nil {
 			return nil, fmt.Errorf("read: replica is frozen: %w", f)
@@ -248,7 +248,7 @@ func (r *readIndexer) confirmLeadership(ctx context.Context, term uint64) error 
 			return nil
 		}
 		if no > len(voters)-need {
-			return fmt.Errorf("%d of %d voters out of reach: %w", no, len(voters), store.ErrNoQuorum)
+			return fmt.Errorf("%d of %d voters unreachable: %w", no, len(voters), store.ErrNoQuorum)
 		}
 		select {
 		case ok := <-replies:

@@ -102,7 +102,7 @@ func (s *Store) deliverReport(ctx context.Context, leader member.ServerID, rep d
 // holds no role that another can take.
 func (s *Store) CheckClock() error {
 	if s.clockWrong.Load() {
-		return fmt.Errorf("this machine's clock is more than %v off those of most peers", member.MaxClockSkew)
+		return fmt.Errorf("this machine's clock differs from most peers' clocks by more than %v", member.MaxClockSkew)
 	}
 	return nil
 }
@@ -141,7 +141,7 @@ func (s *Store) hasWrongData(ctx context.Context, from member.ServerID, rep deci
 		return false // there is nothing to compare with
 	}
 	if s.reports.Compare(from, rep.Revision, hash == rep.Hash) {
-		s.log.ErrorContext(ctx, "a peer's data differ from the leader's",
+		s.log.ErrorContext(ctx, "a peer's data differs from the leader's",
 			"server", string(from), "revision", int64(rep.Revision),
 			"want", fmt.Sprintf("%016x", hash), "got", fmt.Sprintf("%016x", rep.Hash))
 	}
@@ -156,7 +156,7 @@ func (s *Store) hasWrongData(ctx context.Context, from member.ServerID, rep deci
 // returns ErrLost, and the peer comes back as a new server with the mesh's data.
 func (s *Store) abandonReplica(ctx context.Context) {
 	if !s.diverged.Swap(true) {
-		s.log.ErrorContext(ctx, "this peer's data differ from the mesh's and are given up")
+		s.log.ErrorContext(ctx, "this peer's data differs from the cluster's, discarding it")
 		close(s.givenUp)
 	}
 }

@@ -25,7 +25,7 @@ var ErrLost = errors.New("the server's data are lost")
 
 // ErrOtherVersion says that the data are in a form that only another version of
 // this program reads. They are whole: it is never an ErrLost.
-var ErrOtherVersion = errors.New("the data were written by another version of this program")
+var ErrOtherVersion = errors.New("the data was written by another version of skein")
 
 const (
 	idFile  = "server-id"

@@ -240,7 +240,7 @@ func (s *Store) Run(ctx context.Context) error {
 	case err = <-failed:
 	}
 	if terr := s.handOverLeadership(ctx); terr != nil {
-		s.log.WarnContext(ctx, "could not hand over the leadership of the store", "err", terr)
+		s.log.WarnContext(ctx, "cannot transfer leadership of the store", "err", terr)
 	}
 	cancel()
 	return err

@@ -86,7 +86,7 @@ func (s *Store) tellToStand(ctx context.Context, successor member.ServerID) {
 		return s.transport.TimeoutNow(raft.ServerID(successor), raftAddress(successor, at), request, &raft.TimeoutNowResponse{})
 	})
 	if err != nil {
-		s.log.DebugContext(ctx, "a successor of the store's leader was not told", "server", string(successor), "err", err)
+		s.log.DebugContext(ctx, "cannot notify a successor of the store's leader", "server", string(successor), "err", err)
 	}
 }
 

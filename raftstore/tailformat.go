@@ -110,7 +110,7 @@ func readRecords(half []byte, gen uint64) ([]*raft.Log, error) {
 	}
 	for later := at; later < int64(len(half)); later += sectorSize {
 		if l, _ := readRecord(half, later, later, gen); l != nil {
-			return logs, fmt.Errorf("%w: entry %d is whole, but not what was written before it", ErrDamaged, l.Index)
+			return logs, fmt.Errorf("%w: entry %d is intact, but earlier data is not", ErrDamaged, l.Index)
 		}
 	}
 	return logs, nil

@@ -28,7 +28,7 @@ type ownLog interface {
 // there would be no election any more, not even after a recovery.
 const maxTermJump = 1 << 20
 
-var errWitnessSnapshot = errors.New("this peer is further behind than the witness's log reaches: only a full peer can bring it up to date")
+var errWitnessSnapshot = errors.New("this peer is too far behind for the witness's log: only a full peer can bring it up to date")
 
 // openMessage decrypts the entries in a witness's request, or refuses it.
 func (f witnessFilter) openMessage(command any) error {
@@ -47,14 +47,14 @@ func (f witnessFilter) openMessage(command any) error {
 
 func (f witnessFilter) checkSender(h raft.RPCHeader, term uint64) error {
 	if !member.ServerID(h.ID).IsWitness() {
-		return fmt.Errorf("a witness speaks as %q", h.ID)
+		return fmt.Errorf("a witness identifies itself as %q", h.ID)
 	}
 	return f.checkTerm(term)
 }
 
 func (f witnessFilter) checkTerm(term uint64) error {
 	if own := f.log.currentTerm(); term > own+maxTermJump {
-		return fmt.Errorf("a witness names term %d, and this peer has %d", term, own)
+		return fmt.Errorf("a witness reports term %d, but this peer is at term %d", term, own)
 	}
 	return nil
 }
@@ -75,7 +75,7 @@ func (f witnessFilter) openEntries(m *raft.AppendEntriesRequest) error {
 	index, term := m.PrevLogEntry, m.PrevLogTerm
 	for _, l := range m.Entries {
 		if l == nil || l.Index != index+1 || l.Index == 0 || l.Term < term || l.Term > m.Term {
-			return fmt.Errorf("a witness sends what cannot follow entry %d of term %d", index, term)
+			return fmt.Errorf("a witness sent entries that cannot follow entry %d of term %d", index, term)
 		}
 		// The only entry that a witness makes itself is the empty one with which raft begins a term.
 		if beginsTerm := l.Type == raft.LogNoop && len(l.Data) == 0 && l.Term > term; !beginsTerm {

@@ -30,7 +30,7 @@ const (
 // Errors of entries and items that the machine refuses.
 var (
 	ErrMalformed = errors.New("malformed log entry")
-	ErrTooNew    = errors.New("log entry needs a newer version of this program")
+	ErrTooNew    = errors.New("log entry needs a newer version of skein")
 )
 
 // RequestID identifies one transaction for ever: Boot counts the starts of the
@@ -217,7 +217,7 @@ func decodeEnvelope(data []byte, newest uint32) (envelope, error) {
 		if len(it) > 0 && kind(it[0]) == kindLevel {
 			// Whoever passed over this one would have another revision than the others.
 			if c, err := decodeCommand(kindLevel, &reader{b: it[1:]}); err == nil && c.Level > newest {
-				return envelope{}, fmt.Errorf("%w: the mesh goes on to feature level %d, have %d", ErrTooNew, c.Level, newest)
+				return envelope{}, fmt.Errorf("%w: the cluster is moving to feature level %d, have %d", ErrTooNew, c.Level, newest)
 			}
 		}
 	}
