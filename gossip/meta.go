@@ -32,7 +32,7 @@ func encodeMeta(m Member) ([]byte, error) {
 		return nil, fmt.Errorf("encode gossip metadata: %w", err)
 	}
 	if len(data) > memberlist.MetaMaxSize {
-		return nil, fmt.Errorf("encode gossip metadata: %d bytes, more than %d: too many addresses, or too long a zone",
+		return nil, fmt.Errorf("encode gossip metadata: %d bytes, more than %d: too many addresses, or the zone name is too long",
 			len(data), memberlist.MetaMaxSize)
 	}
 	return data, nil
