@@ -11,7 +11,7 @@ const (
 	recordCost                       = 64      // of one port at one address, in the DNS and the proxy of each machine
 )
 
-var errCatalogTooLarge = fmt.Errorf("a link carries at most %d Services and Deployments, and %d MiB; a namespace gets 1/%d of that, one of them %d MiB",
+var errCatalogTooLarge = fmt.Errorf("a link carries at most %d Services and Deployments and %d MiB in total; each namespace is limited to 1/%d of that, and each object to %d MiB",
 	maxEntries, maxCatalog>>20, namespacePart, maxEntry>>20)
 
 // estimateCost returns how many bytes raw may take when it is decoded. The three of "{}," can be a Container of 400.

@@ -66,7 +66,7 @@ func (e *entry) isGone() bool { return e.Export == nil && e.Workload == nil && !
 // catalogPause gathers the changes of a burst: an entry has all endpoints of its Service.
 const catalogPause = 50 * time.Millisecond
 
-var errQuorumChanged = errors.New("the peer has lost its quorum, or got it back")
+var errQuorumChanged = errors.New("the peer lost or regained quorum")
 
 // serveCatalog sends what this mesh offers the linked one, and each change, until the stream ends.
 func (k *Links) serveCatalog(ctx context.Context, to string, stream net.Conn) error {
@@ -173,7 +173,7 @@ func (k *Links) warnOfSize(i item, to string) {
 	if i.Kind == deploymentKind {
 		about.APIVersion = "apps/v1"
 	}
-	k.cfg.Kit.Recorder.Eventf(about, nil, corev1.EventTypeWarning, "NotOffered", "Offer", "Cluster %s is not told of it: %v", to, errCatalogTooLarge)
+	k.cfg.Kit.Recorder.Eventf(about, nil, corev1.EventTypeWarning, "NotOffered", "Offer", "Not sent to cluster %s: %v", to, errCatalogTooLarge)
 }
 
 // watchOffers has note called with each exported Service and spread Deployment that may have changed.

@@ -199,13 +199,13 @@ func TestALinkNeedsANameAndRangesOfItsOwn(t *testing.T) {
 	ranges := func(text string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(text)} }
 	for _, row := range []struct{ name, pods, want string }{
 		{"north", "10.246.0.0/16", ""},
-		{"east", "10.246.0.0/16", "this cluster's own"},
-		{"west", "10.246.0.0/16", "such a link already"},
+		{"east", "10.246.0.0/16", "the name of this cluster"},
+		{"west", "10.246.0.0/16", "a link with that name already exists"},
 		{"north", "10.244.8.0/24", "this cluster uses 10.244.0.0/16"},
-		{"north", "10.245.0.0/20", "so do those of west"},
-		{"north", "0.0.0.0/0", "no range for pods"},
-		{"north", "169.0.0.0/8", "no range for pods"},
-		{"north", "169.254.0.0/16", "no range for pods"},
+		{"north", "10.245.0.0/20", "overlaps that of west"},
+		{"north", "0.0.0.0/0", "not a valid pod CIDR"},
+		{"north", "169.0.0.0/8", "not a valid pod CIDR"},
+		{"north", "169.254.0.0/16", "not a valid pod CIDR"},
 	} {
 		r := &record{Name: "east", Links: []link{{Name: "west", RemoteKey: makeSecret(), Ranges: ranges("10.245.0.0/16")}}}
 		err := r.addLink(newLink(row.name, ranges(row.pods), false), ranges("10.244.0.0/16"))

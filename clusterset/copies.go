@@ -69,7 +69,7 @@ func (r *reconciler) reportCopy(d *appsv1.Deployment, origin string, err error) 
 		return nil
 	}
 	if !isStale(err) {
-		r.kit.Recorder.Eventf(d, nil, corev1.EventTypeWarning, "FailedCopy", "Copy", "The Deployment of cluster %s cannot be written here: %.900v", origin, err)
+		r.kit.Recorder.Eventf(d, nil, corev1.EventTypeWarning, "FailedCopy", "Copy", "Cannot write the copy of cluster %s's Deployment: %.900v", origin, err)
 	}
 	return fmt.Errorf("write copy of the Deployment of %s: %w", origin, err)
 }
@@ -105,7 +105,7 @@ func (m *Importer) FindShare(d *appsv1.Deployment) (share api.Share, known bool)
 	total := ptr.Deref(d.Spec.Replicas, 1)
 	weights, err := api.ParseWeights(d.Annotations[api.ClustersAnnotation])
 	if err != nil || len(v.remotes) == 0 {
-		m.warnOfAbsence(d, "This cluster has no link to another and runs all replicas: see `skein link list`")
+		m.warnOfAbsence(d, "This cluster is not linked to any other, so it runs all replicas: see `skein link list`")
 		return api.Share{Replicas: total}, true
 	}
 	origin, generation := readOrigin(d, v.self)
@@ -136,7 +136,7 @@ func (m *Importer) FindShare(d *appsv1.Deployment) (share api.Share, known bool)
 			}
 			continue
 		}
-		m.warnOfAbsence(d, fmt.Sprintf("Cluster %s %s; the others take its share", name, why))
+		m.warnOfAbsence(d, fmt.Sprintf("Cluster %s %s; the other clusters take over its replicas", name, why))
 		delete(weights, name)
 	}
 	share.Replicas = weights.Divide(total)[v.self]
@@ -161,12 +161,12 @@ func (m *Importer) explainAbsence(d *appsv1.Deployment, name string, v view) (si
 	case !isLinked:
 		return time.Time{}, "is not linked to this one"
 	case slices.Contains(v.lost, name):
-		return r.lastCurrent, "is out of reach"
+		return r.lastCurrent, "is unreachable"
 	case !r.current:
 		return r.lastCurrent, "has no quorum"
 	}
 	origin, _ := readOrigin(d, v.self)
-	return since, fmt.Sprintf("has no copy: there the namespace %s needs the annotation %s=%s, and no other Deployment of this name; its events say more", d.Namespace, api.AcceptAnnotation, origin)
+	return since, fmt.Sprintf("has no copy: in that cluster, namespace %s needs the annotation %s=%s and must have no other Deployment with this name; see its events", d.Namespace, api.AcceptAnnotation, origin)
 }
 
 // noteMissing notes whether a mesh that could have a copy of d has none, and returns since when.

@@ -60,8 +60,8 @@ func readRemoteKey(s tls.ConnectionState) ed25519.PublicKey {
 
 var (
 	// errUnanswered says that the other mesh has certainly not heard the hello.
-	errUnanswered  = errors.New("no peer of it answers")
-	errUnknownLink = errors.New("the peer there has no such link")
+	errUnanswered  = errors.New("none of its peers responds")
+	errUnknownLink = errors.New("the remote peer has no such link")
 )
 
 // dialLinked connects to a peer of the linked mesh and returns its name. A [refusal] is that mesh's.
@@ -135,7 +135,7 @@ func (k *Links) Admit(ctx context.Context, raw net.Conn) error {
 	return k.cfg.Router.spawnSession(conn, tunnel.Neighbor{Link: l.Name, Name: h.Peer, ID: l.ID, Ranges: l.Ranges})
 }
 
-var errTokenUsed = errors.New("the token was used by another cluster, has expired, or was taken back")
+var errTokenUsed = errors.New("the token has expired, was revoked, or was used by another cluster")
 
 // checkDialer admits the key on record. An invitation takes that of the first who knows its secret.
 func (k *Links) checkDialer(ctx context.Context, l *link, key ed25519.PublicKey, h hello) error {

@@ -305,7 +305,7 @@ func (r *reconciler) keepDefinitions(ctx context.Context, unreadable <-chan stru
 				err = r.rest.Post().AbsPath("/apis/apiextensions.k8s.io/v1/customresourcedefinitions").SetHeader("Content-Type", runtime.ContentTypeJSON).Body(body).Do(ctx).Error()
 			}
 			if err != nil && !apierrors.IsAlreadyExists(err) && ctx.Err() == nil {
-				r.log.WarnContext(ctx, "cannot define the kinds of multi-cluster services", "err", err)
+				r.log.WarnContext(ctx, "cannot create the CRDs for multi-cluster services", "err", err)
 			}
 		}
 		select {

@@ -60,7 +60,7 @@ func (r *reconciler) reconcileImport(ctx context.Context, key types.NamespacedNa
 	case len(exports) > 0:
 		return errors.Join(reported, r.writeImport(ctx, key, merged, have, lost))
 	case len(lost) > 0:
-		ready := describeImport(mcs.ServiceImportReasonPending, "the clusters that export it are out of reach: see `skein link list`")
+		ready := describeImport(mcs.ServiceImportReasonPending, "the clusters that export it are unreachable: see `skein link list`")
 		return errors.Join(reported, r.writeSlices(ctx, key, nil), r.reportImport(ctx, have, lost, ready))
 	}
 	err := errors.Join(reported, r.writeSlices(ctx, key, nil))
@@ -104,7 +104,7 @@ func (r *reconciler) writeImport(ctx context.Context, key types.NamespacedName, 
 	failed := r.writeSlices(ctx, key, m.DeriveSlices(key, families))
 	want := m.DeriveService(key, families, r.findDerivedService(key))
 	svc, err := r.writeService(ctx, key, want)
-	ready := describeImport(mcs.ServiceImportReasonReady, "it has the endpoints of all clusters that are reached")
+	ready := describeImport(mcs.ServiceImportReasonReady, "it has the endpoints of all reachable clusters")
 	switch failed = errors.Join(failed, err); {
 	case isStale(failed):
 		return failed
@@ -156,7 +156,7 @@ func (r *reconciler) reportExport(ctx context.Context, key types.NamespacedName,
 		ready := own.DescribeReadiness(r.links.cfg.PodRanges)
 		if isForeign(getObject[mcs.ServiceImport](r.imports, key)) { // pods are opened by the slices of the own import
 			ready.Status, ready.Reason = metav1.ConditionFalse, string(mcs.ServiceExportReasonFailed)
-			ready.Message = "another implementation's ServiceImport of this name is in the way"
+			ready.Message = "a ServiceImport with this name belongs to another implementation"
 		}
 		conditions = append(conditions, ready, m.DescribeConflict())
 	} else {
@@ -188,7 +188,7 @@ func (r *reconciler) writeService(ctx context.Context, key types.NamespacedName,
 	isHeadless := func(s *corev1.Service) bool { return s.Spec.ClusterIP == corev1.ClusterIPNone }
 	switch {
 	case have != nil && have.Labels[merge.ManagedByLabel] != merge.ManagedBy && want != nil:
-		return nil, fmt.Errorf("the Service %s is in the way", have.Name)
+		return nil, fmt.Errorf("a conflicting Service %s already exists", have.Name)
 	case have != nil && have.Labels[merge.ManagedByLabel] != merge.ManagedBy:
 		return nil, nil
 	case have != nil && (want == nil || isHeadless(have) != isHeadless(want) || slices.Index(have.Spec.IPFamilies, want.Spec.IPFamilies[0]) != 0):

@@ -263,18 +263,18 @@ func (k *Links) diagnoseLink(r *record, l link, mesh *tunnel.Summary) (status.Li
 	remove := "`skein link remove " + l.Name + "`"
 	switch {
 	case r.isSuspended(k.cfg.Incarnations()):
-		return troubled(status.LinkSuspended, "this cluster was made of a backup", "if the one that was backed up is gone for good: `skein link resume`; else "+remove)
+		return troubled(status.LinkSuspended, "this cluster was restored from a backup", "if the original cluster is permanently gone, run `skein link resume`; otherwise "+remove)
 	case l.RemoteKey == nil && time.Now().After(l.Expires):
-		return troubled(status.LinkExpired, "its token has expired unused", "`skein link token "+l.Name+"` makes another, or "+remove)
+		return troubled(status.LinkExpired, "its token expired before it was used", "`skein link token "+l.Name+"` creates a new one, or "+remove)
 	case l.RemoteKey == nil:
 		return status.LinkInvited, nil
 	case mesh != nil && mesh.Quorum:
 		return status.LinkConnected, nil
 	case mesh != nil:
-		return troubled(status.LinkNoQuorum, "nothing can be written there: its pods are reached, and its share of Deployments runs elsewhere too", "`skein status` there says why")
+		return troubled(status.LinkNoQuorum, "nothing can be written in that cluster: its pods are still reachable, and its share of Deployments also runs elsewhere", "run `skein status` in that cluster to see why")
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	message := cmp.Or(k.failures[l.ID], errUnanswered).Error()
-	return troubled(status.LinkUnreachable, message, "`skein status` there; one of its full peers and one of ours must reach each other on TCP 6443; if it is gone for good: "+remove)
+	return troubled(status.LinkUnreachable, message, "run `skein status` in that cluster; one full peer of each cluster must reach the other on TCP 6443; if it is permanently gone: "+remove)
 }

@@ -94,11 +94,11 @@ func (r *record) removeLinks(is func(link) bool) {
 func (r *record) takeName(name string) error {
 	switch {
 	case len(validation.IsDNS1123Label(name)) > 0:
-		return fmt.Errorf("%q is no name for a cluster: it must be a DNS label", name)
+		return fmt.Errorf("invalid cluster name %q: it must be a DNS label", name)
 	case r.Name != "" && r.Name != name:
-		return fmt.Errorf("the cluster that is called %s here is %s to those that it is linked to already", name, r.Name)
+		return fmt.Errorf("cannot name this cluster %s: its existing links know it as %s", name, r.Name)
 	case r.findNamed(name) != nil:
-		return fmt.Errorf("the cluster that is called %s here has a link of that name", name)
+		return fmt.Errorf("cannot name this cluster %s: one of its links has that name", name)
 	}
 	r.Name = name
 	return nil
@@ -117,24 +117,24 @@ func (r *record) addLink(l link, used []netip.Prefix) error {
 	case len(problems) > 0:
 		return fmt.Errorf("name %q: %s", l.Name, strings.Join(problems, "; "))
 	case l.Name == r.Name:
-		return fmt.Errorf("name %s: that is this cluster's own", l.Name)
+		return fmt.Errorf("name %s: it is the name of this cluster", l.Name)
 	case r.findNamed(l.Name) != nil:
-		return fmt.Errorf("name %s: there is such a link already", l.Name)
+		return fmt.Errorf("name %s: a link with that name already exists", l.Name)
 	case len(r.Links) >= maxLinks:
-		return fmt.Errorf("there are %d links already, which is the most", maxLinks)
+		return fmt.Errorf("the limit of %d links has been reached", maxLinks)
 	case len(l.Ranges) == 0 || len(l.Ranges) > 16:
-		return fmt.Errorf("%s must have 1 to 16 ranges for pods", l.Name)
+		return fmt.Errorf("%s must have 1 to 16 pod CIDRs", l.Name)
 	}
 	for _, p := range l.Ranges {
 		hasLinkLocal := p.Overlaps(netip.MustParsePrefix("169.254.0.0/16")) || p.Overlaps(netip.MustParsePrefix("fe80::/10"))
 		if hasLinkLocal || p != p.Masked() || p.Bits() < 8 || !p.Addr().IsGlobalUnicast() || p.Addr().Is4In6() {
-			return fmt.Errorf("%s is no range for pods", p)
+			return fmt.Errorf("%s is not a valid pod CIDR", p)
 		}
 		if i := slices.IndexFunc(used, p.Overlaps); i >= 0 {
 			return fmt.Errorf("the pods of %s have %s, and this cluster uses %s: linked clusters need ranges of their own (--cluster-cidr)", l.Name, p, used[i])
 		}
 		if other := r.findLink(func(o *link) bool { return slices.ContainsFunc(o.Ranges, p.Overlaps) }); other != nil {
-			return fmt.Errorf("the pods of %s have %s, and so do those of %s", l.Name, p, other.Name)
+			return fmt.Errorf("cluster %s has pod CIDR %s, which overlaps that of %s", l.Name, p, other.Name)
 		}
 	}
 	r.Links = append(r.Links, l)

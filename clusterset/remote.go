@@ -97,7 +97,7 @@ func (m *Importer) updateRemotes(ctx context.Context) map[string]*remote {
 		reached := routes[name] != nil && routes[name].Mesh != nil
 		isOverdue := !r.reading && now.After(r.trustedUntil)
 		if r.entries != nil && (!reached || isOverdue) || !r.settled && isOverdue {
-			m.log.WarnContext(ctx, "linked cluster is out of reach, its endpoints are withdrawn", "link", name)
+			m.log.WarnContext(ctx, "linked cluster is unreachable, withdrawing its endpoints", "link", name)
 			r.setCatalog(nil, false)
 			changed = true
 		}
@@ -140,10 +140,10 @@ func (m *Importer) followCatalog(ctx context.Context, r *remote) {
 		})
 	}
 	if errors.Is(err, errCatalogTooLarge) {
-		m.log.ErrorContext(ctx, "catalog of a linked cluster is refused", "link", r.Name, "err", err)
+		m.log.ErrorContext(ctx, "rejected the catalog of a linked cluster", "link", r.Name, "err", err)
 		_ = sleep.For(ctx, time.Minute) // it would be no smaller
 	}
-	m.log.DebugContext(ctx, "catalog has ended", "link", r.Name, "err", err)
+	m.log.DebugContext(ctx, "catalog stream ended", "link", r.Name, "err", err)
 }
 
 func waitForQuorum(ctx context.Context, router *tunnel.Router, name string) {
@@ -278,7 +278,7 @@ func (m *Importer) beginReading(ctx context.Context, r *remote, entries map[item
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if r.entries == nil {
-		m.log.InfoContext(ctx, "linked cluster is read", "link", r.Name, "entries", len(entries), "quorum", current)
+		m.log.InfoContext(ctx, "received the catalog of a linked cluster", "link", r.Name, "entries", len(entries), "quorum", current)
 	}
 	r.setCatalog(entries, current)
 	wakeLoop(m.resync)

@@ -59,11 +59,11 @@ func (k *Links) countCatalogs(link string, more int) int {
 func (k *Links) signUser(ctx context.Context, l *link, r api.UserRequest) userReply {
 	switch {
 	case !l.Users:
-		return userReply{Refusal: "its end of the link was made without --users"}
+		return userReply{Refusal: "its side of the link was created without --users"}
 	case !k.hasQuorum(): // the link may have been removed
 		return userReply{Refusal: "it has no quorum"}
 	case r.User == "" || len(r.User) > 128 || r.TTL <= 0:
-		return userReply{Refusal: "the user's name must have 1 to 128 bytes, and the certificate a time to live"}
+		return userReply{Refusal: "the user name must be 1 to 128 bytes long, and the certificate needs a TTL"}
 	}
 	group := "link:" + l.Name
 	access := api.UserAccess{User: group + ":" + r.User}
@@ -71,7 +71,7 @@ func (k *Links) signUser(ctx context.Context, l *link, r api.UserRequest) userRe
 	if access.Chain, access.CA, err = k.cfg.SignUser(access.User, group, r.PublicKey, min(r.TTL, maxUserLife)); err != nil {
 		return userReply{Refusal: err.Error()}
 	}
-	k.cfg.Kit.Log.InfoContext(ctx, "certificate made for a user of a linked cluster", "user", access.User, "ttl", min(r.TTL, maxUserLife))
+	k.cfg.Kit.Log.InfoContext(ctx, "issued a certificate to a user of a linked cluster", "user", access.User, "ttl", min(r.TTL, maxUserLife))
 	return userReply{UserAccess: access}
 }
 

@@ -214,7 +214,7 @@ func (r *Router) serveSession(ctx context.Context, conn net.Conn, far tunnel.Nei
 func (r *Router) Admit(conn net.Conn, name, id string) error {
 	m, ok := r.findMachine(name)
 	if linked, _ := r.isLinked(); !ok || m.ID != id || !linked {
-		return errors.New("admit machine: it is not on record, or the mesh has no link")
+		return errors.New("admit machine: it is not a known member, or the cluster has no links")
 	}
 	return r.spawnSession(conn, m)
 }
@@ -229,7 +229,7 @@ func (r *Router) spawnSession(conn net.Conn, far tunnel.Neighbor) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.spawn == nil {
-		return errors.New("start session: the router does not run")
+		return errors.New("start session: the router is not running")
 	}
 	r.spawn(conn, far)
 	return nil
@@ -273,8 +273,8 @@ func (r *Router) keepDevice(ctx context.Context) {
 			r.cfg.Report(nil)
 			return
 		}
-		r.cfg.Kit.Log.WarnContext(ctx, "this machine's pods do not reach linked clusters", "err", err)
-		r.cfg.Report(fmt.Errorf("pods do not reach linked clusters: %w", err))
+		r.cfg.Kit.Log.WarnContext(ctx, "pods on this machine cannot reach linked clusters", "err", err)
+		r.cfg.Report(fmt.Errorf("pods cannot reach linked clusters: %w", err))
 		_ = sleep.For(ctx, max(time.Second, devicePause-time.Since(began))) // the next round sees ctx
 	}
 }

@@ -71,11 +71,11 @@ func (k *Links) listUsedRanges() []netip.Prefix {
 	return used
 }
 
-var errSuspended = errors.New("this cluster was made of a backup with links: `skein link resume` or `skein link remove` first")
+var errSuspended = errors.New("this cluster was restored from a backup that had links: run `skein link resume` or `skein link remove` first")
 
 func (k *Links) inviteMesh(ctx context.Context, i api.Invitation) (api.Token, error) {
 	if i.TTL <= 0 || len(i.Addresses) > maxAddresses/2 {
-		return api.Token{}, refusal{fmt.Errorf("a token needs a time to live, and has at most %d addresses", maxAddresses/2)}
+		return api.Token{}, refusal{fmt.Errorf("a token needs a TTL and can have at most %d addresses", maxAddresses/2)}
 	}
 	l := newLink(i.Name, i.Pods, i.Users)
 	l.Secret, l.Expires = makeSecret(), time.Now().Add(i.TTL)
@@ -100,7 +100,7 @@ func (k *Links) addLink(ctx context.Context, a api.Addition) error {
 	case err != nil:
 		return refusal{err}
 	case t.From != "" && t.From != a.Name:
-		return refusal{fmt.Errorf("the token is of the cluster %s, not %s", t.From, a.Name)}
+		return refusal{fmt.Errorf("the token is from cluster %s, not %s", t.From, a.Name)}
 	case !slices.Equal(sorted(t.ToRanges), sorted(k.cfg.PodRanges)):
 		return refusal{fmt.Errorf("the token is for a cluster whose pods have %v, and this one's have %v", t.ToRanges, k.cfg.PodRanges)}
 	}
@@ -158,7 +158,7 @@ func (k *Links) awaitLink(ctx context.Context, l link, isNew bool) error {
 		})
 		return refusal{errors.Join(err, undone)}
 	}
-	return errors.Join(err, errors.New("the link is on record and not connected yet: `skein link list` shows how it goes on"))
+	return errors.Join(err, errors.New("the link is saved but not connected yet: `skein link list` shows its progress"))
 }
 
 // greetAll dials all addresses of the link once. It returns nil if one admits this peer, and else the error

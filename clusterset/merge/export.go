@@ -132,17 +132,17 @@ func (e Export) DescribeReadiness(ranges []netip.Prefix) metav1.Condition {
 	})
 	switch {
 	case e.Cluster == "":
-		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonPending, "this cluster is linked to no other: see `skein link list`")
+		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonPending, "this cluster is not linked to any other: see `skein link list`")
 	case e.validateMetadata() != nil:
 		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonFailed,
 			fmt.Sprintf("it is imported without labels and annotations: %.1000s", e.validateMetadata()))
 	case len(e.Spec.Ports) == 0:
-		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonFailed, "the Service has no ports: other clusters reach only those that it declares")
+		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonFailed, "the Service has no ports: other clusters can reach only declared ports")
 	case len(e.Spec.Ports) > MaxPorts:
 		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonFailed, fmt.Sprintf("other clusters get only the first %d ports", MaxPorts))
 	case outside > 0:
 		return newCondition(mcs.ServiceExportConditionReady, false, mcs.ServiceExportReasonFailed,
-			fmt.Sprintf("%d endpoints are not in the pod network, as with hostNetwork: other clusters get only the rest", outside))
+			fmt.Sprintf("%d endpoints are outside the pod network (hostNetwork, for example) and are not exported", outside))
 	}
 	return newCondition(mcs.ServiceExportConditionReady, true, mcs.ServiceExportReasonExported, "linked clusters that have this namespace import the Service")
 }

@@ -90,7 +90,7 @@ func (m Merged) DescribeConflict() metav1.Condition {
 		reasons = append(reasons, string(r))
 	}
 	return newCondition(mcs.ServiceExportConditionConflict, true, strings.Join(reasons, ","),
-		fmt.Sprintf("the exports of %s differ: the oldest, that of %s, counts, and ports that do not collide are added", strings.Join(m.ListClusters(), ", "), m.Exports[0].Cluster))
+		fmt.Sprintf("the exports of %s conflict: the oldest, from %s, takes precedence, and non-conflicting ports are merged", strings.Join(m.ListClusters(), ", "), m.Exports[0].Cluster))
 }
 
 // ListClusters returns those that export the Service, sorted.

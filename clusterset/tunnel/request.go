@@ -55,7 +55,7 @@ func (r *Router) acceptRequests(ctx context.Context, s *session) error {
 		case err != nil:
 			return fmt.Errorf("accept request: %w", err)
 		case s.far.Worker || r.cfg.Worker || s.mux.NumStreams() > maxStreams:
-			return errors.New("accept request: the neighbor may make no more")
+			return errors.New("accept request: the neighbor is not allowed to open more streams")
 		}
 		all.Go(func() {
 			c := requestConn{stream}

@@ -87,7 +87,7 @@ func (r *Router) Serve(ctx context.Context, conn net.Conn, far Neighbor, dialed 
 	}
 	s := &session{far: far, mux: mux, queued: make(chan struct{}, 1)}
 	if !r.addSession(s) {
-		return errors.New("open session: there are too many to that neighbor")
+		return errors.New("open session: too many sessions to that neighbor")
 	}
 	defer r.removeSession(s)
 	g.Go(func() error { return r.sendAdverts(ctx, s, adverts) })
