@@ -64,7 +64,7 @@ func Check(m ProxyMode) error {
 			{"veth pairs, which pods need", "veth", func() error {
 				return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "try0"}, PeerName: "try1"})
 			}},
-			{"VXLAN, which pods of different peers need", "vxlan", func() error {
+			{"VXLAN, which pod traffic between peers needs", "vxlan", func() error {
 				return netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "try2"}, VxlanId: 1, Port: VXLANPort})
 			}},
 		}

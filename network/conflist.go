@@ -39,7 +39,7 @@ type CNIConfig struct {
 const conflistName = "10-skein.conflist"
 
 // errNoCNIConfig says that the container runtime cannot connect pods.
-var errNoCNIConfig = errors.New("tell the container runtime of the pod network")
+var errNoCNIConfig = errors.New("configure the container runtime's pod network")
 
 // watchCNIDir has Run reconcile whenever the runtime's network configurations change,
 // until ctx ends.
@@ -65,7 +65,7 @@ func (n *Network) watchCNIDir(ctx context.Context, e *events) {
 		err = errors.Join(os.MkdirAll(n.cfg.CNI.Dir, 0o755), w.Add(n.cfg.CNI.Dir))
 	}
 	if err != nil {
-		n.log.WarnContext(ctx, "cannot watch for the configurations of other networks", "directory", n.cfg.CNI.Dir, "err", err)
+		n.log.WarnContext(ctx, "cannot watch for other CNI configurations", "directory", n.cfg.CNI.Dir, "err", err)
 	}
 }
 
@@ -84,11 +84,11 @@ func (n *Network) syncCNIConfigLocked(ctx context.Context, mtu int) error {
 	switch {
 	case other == n.other:
 	case other != "" && n.cfg.Overlay == OverlayWireGuard:
-		n.log.WarnContext(ctx, "another network connects new pods, and skein does not encrypt what they say; delete those that run", "file", other)
+		n.log.WarnContext(ctx, "another CNI plugin connects new pods, and skein does not encrypt their traffic; delete the running pods", "file", other)
 	case other != "":
-		n.log.InfoContext(ctx, "another network connects the pods; delete those that run, so that it has them too", "file", other)
+		n.log.InfoContext(ctx, "another CNI plugin now connects pods; delete the running pods to move them to it", "file", other)
 	default:
-		n.log.InfoContext(ctx, "the other network has gone; delete the pods that it has connected", "file", n.other)
+		n.log.InfoContext(ctx, "the other CNI plugin was removed; delete the pods that it connected", "file", n.other)
 	}
 	n.hasYielded.Store(other != "")
 	if n.other = other; other != "" {

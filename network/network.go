@@ -120,7 +120,7 @@ func New(c Config) (*Network, error) {
 		return nil, errors.New("network: WireGuard needs a key")
 	}
 	if c.Overlay == OverlayWireGuard && c.Datapath.NoNftables {
-		return nil, errors.New("network: WireGuard needs nftables, which keep plain text away from pods")
+		return nil, errors.New("network: WireGuard needs nftables to keep unencrypted traffic away from pods")
 	}
 	if c.VXLANPort == 0 {
 		c.VXLANPort = VXLANPort
@@ -241,7 +241,7 @@ func (n *Network) Reconcile(ctx context.Context) error {
 		p.yieldRoutes()
 	}
 	if len(p.unrouted) > 0 && !slices.Equal(p.unrouted, n.unrouted) {
-		n.log.WarnContext(ctx, "no route leads to pods of some peers: they or this one have no address of the tunnel's family",
+		n.log.WarnContext(ctx, "no route to the pods of some peers: they or this peer have no address in the tunnel's IP family",
 			"peers", p.unrouted, "ipv4", tunnelsUseIPv4(f))
 	}
 	n.unrouted = p.unrouted

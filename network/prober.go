@@ -144,7 +144,7 @@ func (p *prober) run(ctx context.Context, changed func()) {
 		for _, m := range toProbe {
 			s, err := findSocket(m.to.Is4())
 			if err != nil {
-				p.log.WarnContext(ctx, "cannot measure whether pods reach those of other peers directly", "err", err)
+				p.log.WarnContext(ctx, "cannot probe whether pods can reach other peers' pods directly", "err", err)
 				break
 			}
 			p.sendProbes(ctx, s, m)
@@ -198,7 +198,7 @@ func (p *prober) sendProbes(ctx context.Context, s *echoSocket, m measuredPath) 
 	}
 	send := func(from, to netip.Addr, kind byte, token string) {
 		if err := s.sendRequest(from, to, append([]byte{kind}, token...)); err != nil {
-			p.log.DebugContext(ctx, "probe was not sent", "peer", m.peer, "err", err)
+			p.log.DebugContext(ctx, "cannot send probe", "peer", m.peer, "err", err)
 		}
 	}
 	// An ARP request has the source address of the packet that causes it. With the
@@ -232,7 +232,7 @@ func (p *prober) noteEcho(ctx context.Context, e echo, changed func()) (isDue bo
 		m.noteProbe(direct, time.Now())
 	}
 	if m.tunneled != before.tunneled {
-		p.log.InfoContext(ctx, "pods take another way to those of a peer", "peer", m.peer, "address", m.via, "tunnel", m.tunneled)
+		p.log.InfoContext(ctx, "route to a peer's pods changed", "peer", m.peer, "address", m.via, "tunnel", m.tunneled)
 	}
 	if m.pathState != before.pathState {
 		changed()

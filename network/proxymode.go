@@ -28,7 +28,7 @@ func (m ProxyMode) Validate() error {
 	case "", ProxyAuto, ProxyNftables, ProxyIPVS, ProxyUserspace:
 		return nil
 	}
-	return hint.Add(fmt.Errorf("proxy-mode %q: there is no such mode", m), "say auto, nftables, ipvs or userspace")
+	return hint.Add(fmt.Errorf("proxy-mode %q: there is no such mode", m), "use auto, nftables, ipvs or userspace")
 }
 
 // Datapath is how one machine treats packets.
@@ -82,11 +82,11 @@ func (d Datapath) Limits() string {
 	if d.Proxy != ProxyUserspace {
 		return ""
 	}
-	const limits = "pods behind Services do not see their clients' addresses, connections to Services end with the daemon, " +
-		"and pods that a NetworkPolicy isolates do not start here"
+	const limits = "pods behind Services do not see client addresses, connections to Services drop when the daemon stops, " +
+		"and pods isolated by a NetworkPolicy do not start here"
 	if !d.NoNftables {
 		return "the daemon itself forwards Services (--proxy-mode=userspace): " + limits
 	}
 	return "the kernel has no nftables (`modprobe nf_tables`), so the daemon itself forwards Services: " + limits +
-		"; pods are not masqueraded on their way out of the cluster, and the tunnel's port takes packets from anybody"
+		"; traffic from pods that leaves the cluster is not masqueraded, and the tunnel port accepts packets from any source"
 }

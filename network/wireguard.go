@@ -20,10 +20,10 @@ import (
 func CheckWireGuard() error {
 	return ns.Fresh(func() error {
 		if err := netlink.LinkAdd(newWireGuardDevice()); err != nil {
-			return &ErrKernel{What: "WireGuard, which a mesh with --overlay=wireguard needs", Module: "wireguard", Err: err}
+			return &ErrKernel{What: "WireGuard, which --overlay=wireguard needs", Module: "wireguard", Err: err}
 		}
 		if err := tryTable(); err != nil {
-			return &ErrKernel{What: "nftables, which keep plain text out of a mesh with --overlay=wireguard", Module: "nf_tables", Err: err}
+			return &ErrKernel{What: "nftables, which --overlay=wireguard needs to block unencrypted traffic", Module: "nf_tables", Err: err}
 		}
 		return nil
 	})

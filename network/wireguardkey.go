@@ -36,7 +36,7 @@ func EnsureWireGuardKey(path string) (k WireGuardKey, err error) {
 		return k, fmt.Errorf("read WireGuard key: %w", err)
 	}
 	if k.private, err = wgtypes.ParseKey(strings.TrimSpace(string(text))); err != nil {
-		return k, hint.Add(fmt.Errorf("read WireGuard key %s: %w", path, err), "remove the file: the next start makes a new key")
+		return k, hint.Add(fmt.Errorf("read WireGuard key %s: %w", path, err), "remove the file: a new key is generated at the next start")
 	}
 	return k, nil
 }

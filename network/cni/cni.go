@@ -193,7 +193,7 @@ func Status(args *skel.CmdArgs) error {
 	}
 	if len(c.Ranges) == 0 {
 		// 50 is the specification's "plugin is not available".
-		return types.NewError(50, "no pod CIDR has been given to this peer yet", "")
+		return types.NewError(50, "no pod CIDR has been assigned to this peer yet", "")
 	}
 	return nil
 }

@@ -56,7 +56,7 @@ func Reap(netns string, services []lb.Service) error {
 	var errs []error
 	for family := range families {
 		if _, err := conntrack.ConntrackDeleteFilters(netlink.ConntrackTable, family, f); err != nil && !errors.Is(err, unix.ENOENT) {
-			errs = append(errs, fmt.Errorf("forget flows: %w", err))
+			errs = append(errs, fmt.Errorf("delete conntrack entries: %w", err))
 		}
 	}
 	return errors.Join(errs...)

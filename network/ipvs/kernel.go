@@ -36,7 +36,7 @@ const (
 )
 
 // errForeign is the reason for a service whose front is that of another program's.
-var errForeign = errors.New("another program has a service of IPVS there")
+var errForeign = errors.New("another program has an IPVS service at that address")
 
 // kernel is an open connection to IPVS.
 type kernel struct{ *libipvs.Handle }
@@ -81,7 +81,7 @@ func mayHaveServices(netns string) (found bool, _ error) {
 	err := ns.Do(netns, func() error {
 		list, err := os.ReadFile("/proc/thread-self/net/ip_vs")
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("list services of IPVS: %w", err)
+			return fmt.Errorf("list IPVS services: %w", err)
 		}
 		found = bytes.Contains(list, []byte(" "+scheduler+" "))
 		return nil
@@ -96,7 +96,7 @@ func (k kernel) configure(netns string) error {
 		err = k.SetConfig(&libipvs.Config{TimeoutTCP: idleTimeout})
 	}
 	if err != nil {
-		return fmt.Errorf("set timeout of IPVS: %w", err)
+		return fmt.Errorf("set IPVS timeout: %w", err)
 	}
 	return ns.Do(netns, func() error {
 		for _, name := range []string{
@@ -140,7 +140,7 @@ func decodeAddr(ip net.IP) netip.Addr {
 func (k kernel) listServices() (State, error) {
 	all, err := k.GetServices()
 	if err != nil {
-		return nil, fmt.Errorf("list services of IPVS: %w", err)
+		return nil, fmt.Errorf("list IPVS services: %w", err)
 	}
 	found := State{}
 	for _, s := range all {

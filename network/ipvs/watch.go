@@ -32,7 +32,7 @@ func (b *Balancer) Watch(ctx context.Context, lost func()) error {
 	return all.Wait()
 }
 
-var errLost = errors.New("the kernel has lost what was written")
+var errLost = errors.New("the IPVS state is missing from the kernel")
 
 // checkKernel returns errLost, or deletes what has drained.
 func (b *Balancer) checkKernel() error {

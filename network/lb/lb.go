@@ -135,14 +135,14 @@ func (s Service) SendsDatagramsTo(ports []Port) bool {
 // Validate returns an error for a service that no kernel can have.
 func (s Service) Validate() error {
 	if !s.Front.Addr.IsValid() || s.Front.Port == 0 {
-		return fmt.Errorf("service %s: front %s is incomplete", s.Name, s.Front)
+		return fmt.Errorf("service %s: frontend %s is incomplete", s.Name, s.Front)
 	}
 	if s.Affinity != 0 && s.Affinity < time.Second {
 		return fmt.Errorf("service %s: affinity %s is under a second", s.Name, s.Affinity)
 	}
 	for _, src := range s.Sources {
 		if src.Addr().Is4() != s.Front.Addr.Is4() {
-			return fmt.Errorf("service %s: source range %s is not of the front's family", s.Name, src)
+			return fmt.Errorf("service %s: source range %s is not in the frontend's IP family", s.Name, src)
 		}
 	}
 	return errors.Join(s.validateBackends(s.Backends), s.validateBackends(s.Inside))
@@ -151,7 +151,7 @@ func (s Service) Validate() error {
 func (s Service) validateBackends(all []netip.AddrPort) error {
 	for i, b := range all {
 		if b.Addr().Is4() != s.Front.Addr.Is4() {
-			return fmt.Errorf("service %s: backend %s is not of the front's family", s.Name, b)
+			return fmt.Errorf("service %s: backend %s is not in the frontend's IP family", s.Name, b)
 		}
 		if b.Port() == 0 {
 			return fmt.Errorf("service %s: backend %s has no port", s.Name, b)
@@ -206,7 +206,7 @@ func (e *RefusedError) Unwrap() []error {
 
 // errTwice is the reason for a service whose front another one of the change
 // has.
-var errTwice = errors.New("another service of the same change has its front")
+var errTwice = errors.New("another service in the same update has the same frontend")
 
 // Sift separates the services to write from those that are invalid, and from all
 // but the first with the same front.

@@ -81,12 +81,12 @@ func (r *Responder) readRequests(s *station, c *packet.Conn, answer func(b []byt
 		case errors.Is(err, unix.ENETDOWN): // said once; the socket goes on when the interface does
 			continue
 		case err != nil:
-			r.cfg.Log.Warn("cannot hear who asks for an address, opening the interface again", "interface", s.link.Name, "err", err)
+			r.cfg.Log.Warn("cannot receive ARP or NDP requests, reopening the interface", "interface", s.link.Name, "err", err)
 			s.ended.Store(true)
 			return
 		}
 		if err := answer(b[:n], from, r.cfg.MayAnswer); err != nil {
-			r.cfg.Log.Debug("cannot answer for an address", "interface", s.link.Name, "err", err)
+			r.cfg.Log.Debug("cannot announce an address", "interface", s.link.Name, "err", err)
 		}
 	}
 }

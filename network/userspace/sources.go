@@ -53,7 +53,7 @@ func (s *socket) compileFilter(spec lb.Service) ([]unix.SockFilter, error) {
 		}
 	}
 	if len(program) >= unix.BPF_MAXINSNS {
-		return nil, errors.New("it has too many source ranges for a socket's filter")
+		return nil, errors.New("it has too many source ranges for a socket filter")
 	}
 	return append(program, unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: 0}), nil
 }

@@ -147,9 +147,9 @@ func (f *Forwarder) setLocked(ctx context.Context, s lb.Service) error {
 	case s.Front.Protocol != lb.TCP && s.Front.Protocol != lb.UDP:
 		return fmt.Errorf("%s is not forwarded in user space", s.Front.Protocol)
 	case s.SendsDatagramsTo(f.cfg.Ports):
-		return errors.New("UDP is not forwarded in user space to a port of the mesh")
+		return errors.New("UDP cannot be forwarded in user space on a port that skein uses")
 	case isSSH(s.Front) && (s.Front.Addr.IsUnspecified() || f.isMachine(s.Front.Addr)):
-		return errors.New("port 22 of the machine is kept for its SSH server")
+		return errors.New("port 22 is reserved for the machine's SSH server")
 	}
 	sockets := 1
 	if s.Front.Addr.IsUnspecified() {
