@@ -44,7 +44,7 @@ func TestAPolicyThatIsTooLargeGetsOneEvent(t *testing.T) {
 		if n := len(m.events.Events); n != 1 {
 			t.Fatalf("%d events", n)
 		}
-		if e := <-m.events.Events; !strings.Contains(e, "NetworkPolicyTooLarge") || !strings.Contains(e, "need 6000 rules, and may have 4000") {
+		if e := <-m.events.Events; !strings.Contains(e, "NetworkPolicyTooLarge") || !strings.Contains(e, "need 6000 rules, but the limit is 4000") {
 			t.Errorf("the event is %q", e)
 		}
 	})

@@ -137,7 +137,7 @@ func (e *Enforcer) Isolate(ctx context.Context, pod *corev1.Pod) error {
 		return nil
 	}
 	if known, err := e.pods.Pods(pod.Namespace).Get(pod.Name); mirrorpod.IsStatic(pod) && (err != nil || known.UID != pod.UID) {
-		return errors.New("network policies hold for a static pod through its mirror pod, which the API does not have yet")
+		return errors.New("network policies apply to a static pod through its mirror pod, which does not exist yet")
 	}
 	r := request{pod, make(chan error, 1)}
 	select {
@@ -177,7 +177,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 			l.announcePod(r.pod)
 			r.done <- l.writeRules(ctx)
 		case <-lost:
-			e.log.WarnContext(ctx, "the rules of network policies were removed from the kernel by another program, writing them again")
+			e.log.WarnContext(ctx, "another program removed the network policy rules from the kernel, restoring them")
 			e.cfg.Kernel.Forget()
 			l.unwritten = true
 		case <-e.dirty.Wake():
@@ -222,7 +222,7 @@ func (l *loop) syncPods(ctx context.Context) time.Duration {
 	}
 	if err := l.writeRules(ctx); err != nil {
 		if ctx.Err() == nil {
-			l.log.WarnContext(ctx, "writing the rules of network policies failed", "err", err, "retryAfter", retryAfter)
+			l.log.WarnContext(ctx, "cannot write network policy rules", "err", err, "retryAfter", retryAfter)
 		}
 		return retryAfter
 	}

@@ -13,8 +13,8 @@ func (l *loop) reportExcesses(all []render.Excess) {
 	for _, e := range all {
 		if told[e.Policy] = true; !l.told[e.Policy] && l.cfg.Kit.Recorder != nil {
 			l.cfg.Kit.Recorder.Eventf(e.Policy, nil, corev1.EventTypeWarning, "NetworkPolicyTooLarge", "Isolating",
-				"On machine %s the policies of the namespace %s. The pods that they select there are closed in the directions that the policies name. "+
-					"This policy costs most: give it fewer peers or ports", l.cfg.Kit.Peer, e.Why)
+				"On machine %s, the policies of namespace %s. The pods they select there are denied all traffic in the directions the policies cover. "+
+					"This policy is the largest: reduce its peers or ports", l.cfg.Kit.Peer, e.Why)
 		}
 	}
 	l.told = told

@@ -16,8 +16,8 @@ import (
 )
 
 // ErrUnenforced is why a pod does not start on a machine whose Kernel is an Unenforced.
-var ErrUnenforced = errors.New("a NetworkPolicy isolates the pod, and this machine cannot enforce that, since it forwards Services in user space: " +
-	"run the pod elsewhere, or the peer with another --proxy-mode")
+var ErrUnenforced = errors.New("a NetworkPolicy isolates the pod, but this machine cannot enforce it because it forwards Services in user space: " +
+	"run the pod on another machine, or start this peer with another --proxy-mode")
 
 // Unenforced is the Kernel of a machine on which policies do not hold in full. It keeps that from
 // going unnoticed: a pod that is to be isolated does not start, and one that runs gets an event.

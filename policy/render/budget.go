@@ -55,7 +55,7 @@ func (x *Index) Rules() filter.Ruleset {
 	for _, d := range all {
 		added := d.countAddedAddresses(out.Sets)
 		if d.excess == "" && (rules+d.rules > maxMachineRules || addresses+added > maxMachineAddresses) {
-			d.excess = fmt.Sprintf("do not fit beside smaller ones into the machine's %d rules and %d addresses", maxMachineRules, maxMachineAddresses)
+			d.excess = fmt.Sprintf("do not fit, after smaller namespaces, within the machine's limit of %d rules and %d addresses", maxMachineRules, maxMachineAddresses)
 		}
 		if d.excess == "" {
 			rules, addresses = rules+d.rules, addresses+added
@@ -101,7 +101,7 @@ func (x *Index) listDemands() []*demand {
 // expandDemand makes the chains and sets of a namespace, and stops where they pass its budget.
 func (x *Index) expandDemand(d *demand) {
 	if d.rules > maxRules {
-		d.excess = fmt.Sprintf("need %d rules, and may have %d", d.rules, maxRules)
+		d.excess = fmt.Sprintf("need %d rules, but the limit is %d", d.rules, maxRules)
 		return
 	}
 	if then, crowded := x.crowded[d.namespace]; !crowded || len(x.addresses) < then {
@@ -110,7 +110,7 @@ func (x *Index) expandDemand(d *demand) {
 		}
 		x.crowded[d.namespace] = len(x.addresses)
 	}
-	d.sets, d.excess = nil, fmt.Sprintf("name more than %d addresses, counted for each peer and with %d for the peer itself", maxAddresses, setCost)
+	d.sets, d.excess = nil, fmt.Sprintf("select more than %d addresses (counted per policy peer, plus %d for each peer)", maxAddresses, setCost)
 }
 
 // fillSets reports whether the sets of a namespace are within its budget.
