@@ -91,7 +91,7 @@ func (c *Controllers) Run(ctx context.Context, fence role.Fence) error {
 		}
 		if err.Error() != said {
 			said = err.Error()
-			c.cfg.Log.ErrorContext(ctx, "the cloud's controllers do not run", "err", err)
+			c.cfg.Log.ErrorContext(ctx, "cloud controllers are not running", "err", err)
 			c.cfg.Report(err)
 		}
 		_ = sleep.For(ctx, retryPause) // the next attempt sees that ctx has ended
@@ -120,10 +120,10 @@ func (c *Controllers) runProvider(ctx context.Context, fence role.Fence, started
 	}
 	loops, err := c.makeLoops(provider, clients, factory)
 	if err != nil {
-		return fmt.Errorf("make controllers of provider %s: %w", provider.ProviderName(), err)
+		return fmt.Errorf("create controllers for provider %s: %w", provider.ProviderName(), err)
 	}
 	started()
-	c.cfg.Log.InfoContext(ctx, "the cloud's controllers start", "provider", provider.ProviderName(), "controllers", len(loops))
+	c.cfg.Log.InfoContext(ctx, "starting cloud controllers", "provider", provider.ProviderName(), "controllers", len(loops))
 	factory.Start(ctx.Done())
 	metrics := controllermetrics.NewControllerManagerMetrics("cloud-controller-manager")
 	var all sync.WaitGroup

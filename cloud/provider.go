@@ -42,7 +42,7 @@ func (p Provider) Check() error {
 		return hint.Add(fmt.Errorf("cloud-provider %q: none of that name is compiled in", p.Name),
 			"say external and run the cloud's own cloud-controller-manager, or unix:///PATH for a program that answers there")
 	case p.ConfigFile != "":
-		return hint.Add(fmt.Errorf("cloud-config %s: it is for a provider that is compiled in", p.ConfigFile), "give it to the provider's own program")
+		return hint.Add(fmt.Errorf("cloud-config %s: it is for a provider that is compiled in", p.ConfigFile), "pass it to the external provider instead")
 	}
 	return nil
 }
@@ -62,7 +62,7 @@ func (p Provider) openProvider(ctx context.Context) (cloudprovider.Interface, er
 	}
 	provider, err := cloudprovider.GetCloudProvider(p.Name, config)
 	if err != nil {
-		return nil, fmt.Errorf("make provider %s: %w", p.Name, err)
+		return nil, fmt.Errorf("create provider %s: %w", p.Name, err)
 	}
 	return provider, nil
 }

@@ -17,7 +17,7 @@ import (
 func Serve(ctx context.Context, l net.Listener, p cloudprovider.Interface) error {
 	_, old := p.Instances()
 	if _, current := p.InstancesV2(); old && !current {
-		return errors.Join(fmt.Errorf("serve provider %s: it has instances, but not as InstancesV2", p.ProviderName()), l.Close())
+		return errors.Join(fmt.Errorf("serve provider %s: it implements Instances but not InstancesV2", p.ProviderName()), l.Close())
 	}
 	desc := &grpc.ServiceDesc{ServiceName: serviceName}
 	for name, m := range listMethods(p) {
