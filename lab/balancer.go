@@ -39,11 +39,11 @@ type balancer struct {
 func planBalancer(svc *corev1.Service, nodes []*corev1.Node) (balancer, error) {
 	b := balancer{NodePorts: map[uint16]uint16{}, HealthPort: uint16(svc.Spec.HealthCheckNodePort)}
 	if !slices.Contains(svc.Spec.IPFamilies, corev1.IPv4Protocol) || svc.Spec.LoadBalancerIP != "" {
-		return b, errors.New("the lab's load balancers have IPv4 addresses of their own choice")
+		return b, errors.New("the lab's load balancers support only IPv4 and choose their own addresses")
 	}
 	for _, p := range svc.Spec.Ports {
 		if p.Protocol != corev1.ProtocolTCP || p.NodePort == 0 {
-			return b, fmt.Errorf("port %d/%s: the lab's load balancers lead TCP to node ports", p.Port, p.Protocol)
+			return b, fmt.Errorf("port %d/%s: the lab's load balancers only forward TCP to node ports", p.Port, p.Protocol)
 		}
 		b.NodePorts[uint16(p.Port)] = uint16(p.NodePort)
 	}

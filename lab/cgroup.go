@@ -48,7 +48,7 @@ func listHierarchies() ([]hierarchy, error) {
 		}
 	}
 	if len(all) == 0 {
-		return nil, errors.New("list cgroups: none is mounted: processes could not be told apart")
+		return nil, errors.New("list cgroups: none is mounted, and the lab needs them to track each peer's processes")
 	}
 	return all, nil
 }
@@ -131,7 +131,7 @@ func killAll(ctx context.Context, name string) error {
 			}
 		}
 		if err := sleep.For(ctx, pollPause); err != nil {
-			return fmt.Errorf("kill processes of %s: %v are still there: %w", name, pids, err)
+			return fmt.Errorf("kill processes of %s: %v are still running: %w", name, pids, err)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func weighCgroup(name string) error {
 			err = errors.Join(err, f.Close())
 		}
 		if err != nil {
-			return fmt.Errorf("weigh cgroup %s: %w", name, err)
+			return fmt.Errorf("set CPU weight of cgroup %s: %w", name, err)
 		}
 	}
 	return nil

@@ -23,7 +23,7 @@ func (l *Lab) Connect(ctx context.Context, otherDir string) error {
 	}
 	return l.withState(ctx, func(s *state) error {
 		if s.Number == other.Number {
-			return hint.Add(fmt.Errorf("connect labs: both have the number %d, and so the same addresses", s.Number), "make one with `skein lab up --number 1`")
+			return hint.Add(fmt.Errorf("connect labs: both have number %d, so their addresses overlap", s.Number), "create one of them with `skein lab up --number 1`")
 		}
 		near, far := namespacePath(l.cfg.Dir, fabricNS), namespacePath(otherDir, fabricNS)
 		err := withNetlink(near, func(h *netlink.Handle, _ int) error {

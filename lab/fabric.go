@@ -78,7 +78,7 @@ func refuseElsewhere(h *netlink.Handle, family IPFamily) error {
 			LinkIndex: lo.Attrs().Index, Dst: ipNet(all), Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST, Table: unix.RT_TABLE_MAIN,
 		})
 		if err != nil {
-			return fmt.Errorf("refuse what goes elsewhere: %w", err)
+			return fmt.Errorf("add catch-all route: %w", err)
 		}
 	}
 	return nil

@@ -39,7 +39,7 @@ func (s *state) chooseNetwork(want Network) error {
 		return nil
 	}
 	if want.Cloud && !s.Cloud {
-		return hint.Add(errors.New("cloud: the lab was made without"), "`skein lab down` first")
+		return hint.Add(errors.New("cloud: the lab was created without --cloud"), "`skein lab down` first")
 	}
 	if want.Number != 0 && want.Number != s.Number {
 		return hint.Add(fmt.Errorf("number %d: the lab has %d", want.Number, s.Number), "`skein lab down` first")

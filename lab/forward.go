@@ -80,7 +80,7 @@ func (l *Lab) ensureForwarder(ctx context.Context, s *state) error {
 	}
 	go func() { _ = cmd.Wait() }() // so that it leaves no zombie while this process lives
 	if err := os.WriteFile(filepath.Join(l.cfg.Dir, "forwards"), []byte(want), 0o600); err != nil {
-		return fmt.Errorf("note forwarder: %w", err)
+		return fmt.Errorf("record forwarder: %w", err)
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ func listenFile(ctx context.Context, port int) (*os.File, error) {
 	var lc net.ListenConfig
 	ln, err := lc.Listen(ctx, "tcp", loopbackAddress(port))
 	if err != nil {
-		return nil, fmt.Errorf("forward a port of the lab: %w: another program has it: `skein lab down` and up chooses others", err)
+		return nil, fmt.Errorf("forward a port of the lab: %w: another program is using it: run `skein lab down`, then `skein lab up` to choose new ports", err)
 	}
 	defer func() { _ = ln.Close() }()
 	f, err := ln.(*net.TCPListener).File()

@@ -95,7 +95,7 @@ func (l *Lab) peerCgroup(name string) string { return "/" + l.name + "/" + name 
 // withLock runs f while no other command works on the lab.
 func (l *Lab) withLock(ctx context.Context, f func() error) error {
 	if os.Geteuid() != 0 {
-		return hint.Add(errors.New("lab: it needs root: it makes namespaces and cgroups"), "run it with sudo")
+		return hint.Add(errors.New("lab: root is required to create namespaces and cgroups"), "run it with sudo")
 	}
 	if err := os.MkdirAll(l.cfg.Dir, 0o755); err != nil {
 		return fmt.Errorf("make lab directory: %w", err)
@@ -114,7 +114,7 @@ func (l *Lab) withLock(ctx context.Context, f func() error) error {
 			return fmt.Errorf("lock lab: %w", err)
 		}
 		if err := sleep.For(ctx, pollPause); err != nil {
-			return fmt.Errorf("lock lab: another command works on it: %w", err)
+			return fmt.Errorf("lock lab: another command is using it: %w", err)
 		}
 	}
 }

@@ -418,7 +418,7 @@ func TestAPeerThatWasRemovedJoinsAnewOrGoes(t *testing.T) {
 		}
 	}
 	err := l.Start(t.Context(), "p2")
-	if err == nil || !strings.Contains(err.Error(), "no member of the mesh any more") {
+	if err == nil || !strings.Contains(err.Error(), "no longer a member of the cluster") {
 		t.Errorf("start: %v", err)
 	}
 	if err := l.Leave(t.Context(), "p3"); err != nil {

@@ -16,7 +16,7 @@ import (
 func (l *Lab) Leave(ctx context.Context, name string) error {
 	return l.withPeer(ctx, name, func(s *state, p *Peer) error {
 		if len(s.Peers) == 1 {
-			return hint.Add(fmt.Errorf("peer %s: it is the lab's last", name), "`skein lab down` takes the lab away")
+			return hint.Add(fmt.Errorf("peer %s: it is the last peer in the lab", name), "`skein lab down` removes the whole lab")
 		}
 		if p.Made && !l.cfg.HasLeft(p.Dir) {
 			if !l.acceptsConns(ctx, *p) {

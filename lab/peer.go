@@ -44,8 +44,8 @@ func (l *Lab) Start(ctx context.Context, name string) error {
 			err = start.waitReady(ctx, l.hasMajorityWith(ctx, s, *p))
 		}
 		if err != nil && l.cfg.HasLeft(p.Dir) {
-			return hint.Add(fmt.Errorf("peer %s: it is no member of the mesh any more", name),
-				fmt.Sprintf("`skein lab up` has it join anew, `skein lab leave %s` takes it out of the lab", name))
+			return hint.Add(fmt.Errorf("peer %s: it is no longer a member of the cluster", name),
+				fmt.Sprintf("`skein lab up` rejoins it; `skein lab leave %s` removes it from the lab", name))
 		}
 		return err
 	})
@@ -89,7 +89,7 @@ func (l *Lab) startMade(ctx context.Context, s *state) error {
 // lab's own command.
 func (l *Lab) startPeer(ctx context.Context, p Peer) (*startingPeer, error) {
 	if !p.Made {
-		return nil, fmt.Errorf("peer %s: it was never part of the mesh: `skein lab up` makes it", p.Name)
+		return nil, fmt.Errorf("peer %s: it never joined the cluster: run `skein lab up` to join it", p.Name)
 	}
 	pids, err := listProcesses(p.Cgroup)
 	if err != nil {
@@ -244,7 +244,7 @@ func (l *Lab) Mute(ctx context.Context, names ...string) error {
 func (l *Lab) Cut(ctx context.Context, names ...string) error {
 	return l.changeCuts(ctx, func(s *state) error {
 		if len(names) == 0 {
-			return errors.New("cut: no peer named")
+			return errors.New("cut: no peer specified")
 		}
 		group := 0
 		for _, p := range s.Peers {

@@ -30,7 +30,7 @@ func (c *portChooser) choose(ctx context.Context, preferred int) (int, error) {
 			return port, nil
 		}
 	}
-	return 0, errors.New("find a free port: there is none on loopback")
+	return 0, errors.New("find a free port: none is available on loopback")
 }
 
 func (c *portChooser) claim(ctx context.Context, port int) bool {

@@ -64,7 +64,7 @@ func proxyEnv(n Network) []string {
 func listenOutside(ctx context.Context, dir string, n Network) (net.Listener, error) {
 	ln, err := listenWithin(ctx, namespacePath(dir, fabricNS), proxyAddress(n).String())
 	if err != nil {
-		return nil, fmt.Errorf("serve the lab's way out: %w", err)
+		return nil, fmt.Errorf("serve the lab's outbound proxy: %w", err)
 	}
 	return ln, nil
 }
@@ -82,7 +82,7 @@ func serveOutside(ctx context.Context, ln net.Listener) {
 	stop := context.AfterFunc(ctx, func() { _ = s.Close() })
 	defer stop()
 	if err := s.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
-		_, _ = fmt.Fprintln(os.Stderr, "the lab's way out is closed:", err) // the forwarder's log
+		_, _ = fmt.Fprintln(os.Stderr, "the lab's outbound proxy stopped:", err) // the forwarder's log
 	}
 }
 
@@ -114,7 +114,7 @@ func serveConnect(w http.ResponseWriter, r *http.Request) {
 	}
 	hijacker, ok := w.(http.Hijacker)
 	if !ok {
-		http.Error(w, "no tunnel over this protocol", http.StatusNotImplemented)
+		http.Error(w, "this protocol does not support tunneling", http.StatusNotImplemented)
 		return
 	}
 	from, _, err := hijacker.Hijack()

@@ -137,7 +137,7 @@ func readState(dir string) (*state, error) {
 	}
 	var s state
 	if err := json.Unmarshal(data, &s); err != nil {
-		return nil, hint.Add(fmt.Errorf("read lab: decode %s: %w", statePath(dir), err), "`skein lab down` clears it away")
+		return nil, hint.Add(fmt.Errorf("read lab: decode %s: %w", statePath(dir), err), "`skein lab down` removes it")
 	}
 	return &s, nil
 }

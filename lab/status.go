@@ -78,7 +78,7 @@ func (l *Lab) Kubeconfig() (string, error) {
 		l.addContext(out, p.Name, p.API, found, cfg.AuthInfos[kctx.AuthInfo])
 	}
 	if found == nil {
-		return "", errors.New("make kubeconfig: no peer of the lab is part of a mesh yet")
+		return "", errors.New("create kubeconfig: no peer in the lab has joined a cluster yet")
 	}
 	// One of the administrators' certificates will do.
 	for _, user := range out.AuthInfos {
