@@ -107,18 +107,18 @@ func (v Voters) explainServer(s Server, voters int) string {
 	case s.Voter:
 		return "yes"
 	case m.Leaving:
-		return "no, it is leaving"
+		return "no, it leaves"
 	case m.Dead || !known:
 		return "no, it is lost"
 	case !v.CaughtUp[s.ID]:
 		return "no, its log is behind"
 	case v.Waits[s.ID]:
-		return "no, it only just came back"
+		return "no, it has just come back"
 	case v.Slow[s.ID]:
 		return "no, its disk is slow"
 	}
 	if voters < cmp.Or(v.Max, mostVoters) {
-		return "no, an even number of voters would not help" // an even number of voters is no better
+		return "no, another peer must be there, too" // an even number of voters is no better
 	}
 	return fmt.Sprintf("no, %d votes are enough", voters)
 }
