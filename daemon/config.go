@@ -349,7 +349,7 @@ func (c *Config) evictionHard() (map[string]string, error) {
 
 // listNewSettings returns those that the version before does not know, and would refuse in a file.
 func listNewSettings() []string {
-	return []string{"access-log", "cloud-config", "cloud-provider", "controller-options", "dashboard", "history-copies", "image-credential-provider-bin-dir", "image-credential-provider-config", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-headers-file", "logs-max-size", "logs-retention", "manage-firewall", "manifests-dir", "monitoring", "monitoring-max-series", "monitoring-retention", "pod-probe", "providers-dir", "proxy-mode", "runtime-config-dir", "scheduler-config", "service-node-port-range", "tls-san", "vip"}
+	return []string{"access-log", "cloud-config", "cloud-provider", "controller-options", "dashboard", "history-copies", "image-credential-provider-bin-dir", "image-credential-provider-config", "kubelet-config", "kubelet-config-dir", "logging", "logs-forward", "logs-forward-ca-file", "logs-forward-cert-file", "logs-forward-headers-file", "logs-forward-key-file", "logs-max-size", "logs-retention", "manage-firewall", "manifests-dir", "monitoring", "monitoring-max-series", "monitoring-retention", "pod-probe", "providers-dir", "proxy-mode", "runtime-config-dir", "scheduler-config", "service-node-port-range", "tls-san", "vip"}
 }
 
 // SaveFile writes the flags' present values so that LoadFile reads them back. It leaves out new

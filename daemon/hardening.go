@@ -34,7 +34,7 @@ func CheckHardening(c Config, configFile string) []Control {
 		return remedy
 	}
 	files := []string{
-		configFile, c.DataDir, c.Kubeconfig, c.ManifestsDir, c.ProvidersDir, c.Cloud.ConfigFile, c.SchedulerConfig, c.Logs.Forward.HeadersFile,
+		configFile, c.DataDir, c.Kubeconfig, c.ManifestsDir, c.ProvidersDir, c.Cloud.ConfigFile, c.SchedulerConfig, c.Logs.Forward.HeadersFile, c.Logs.Forward.KeyFile,
 		c.AuthenticationConfig, c.AuthorizationConfig, c.TokenWebhookConfig, c.API.AdmissionFile, c.API.EncryptionFile,
 		c.API.Audit.PolicyFile, c.API.Audit.LogOptions.Path, c.API.Audit.WebhookOptions.ConfigFile,
 		c.KubeletConfig, c.KubeletConfigDir, c.CredentialConfig, c.CredentialBinDir, c.DropInDir,
