@@ -75,7 +75,7 @@ CLUSTERS = ./tests/compat ./tests/e2e
 # The race detector makes these many times slower; `make nightly` runs them with it.
 UNRACED = . ./apiserver ./cli
 # Packages whose tests take a minute or more, which `make check` leaves out.
-SLOW = ./apiserver ./cli ./controllers ./daemon ./tests/...
+SLOW = ./apiserver ./cli ./controllers ./daemon ./internal/mesh/join ./tests/...
 # Lint vets; go test would do so again, with all that we depend on: minutes.
 GOTEST = $(GO) test -vet=off
 # $(call except,PATTERNS) lists all other packages.

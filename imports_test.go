@@ -73,6 +73,10 @@ func findLayer(path string) int {
 func mayImport(path, imported string) bool {
 	from, to := top(path), top(imported)
 	switch upper, lower := findLayer(path), findLayer(imported); {
+	case strings.HasPrefix(imported, module+"internal/lib/"): // leaves for all
+		return from != "api"
+	case strings.HasPrefix(path, module+"internal/lib/"):
+		return to == "" || to == "api"
 	case lower >= 0:
 		return from == "daemon" || upper > lower
 	case upper >= 0:

@@ -7,7 +7,7 @@ import (
 
 	"k8s.io/client-go/tools/cache"
 
-	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/lib/backoff"
 )
 
 // dialer keeps one connection for each key. One goroutine may use it.
@@ -39,12 +39,13 @@ func (d *dialer) keepRunning(ctx context.Context, want map[string]func(context.C
 		own, stop := context.WithCancel(ctx)
 		d.stops[key] = stop
 		d.running.Go(func() {
-			for pause := firstRedial; own.Err() == nil; pause = min(2*pause, lastRedial) {
+			pause := backoff.New(firstRedial, lastRedial)
+			for own.Err() == nil {
 				began := time.Now()
 				if connect(own); time.Since(began) > 2*handshakeTimeout {
-					pause = firstRedial
+					pause.Reset()
 				}
-				_ = sleep.For(own, pause) // the loop sees ctx
+				_ = pause.Wait(own) // the loop sees ctx
 			}
 		})
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"skein.dev/skein/gossip/view"
+	"skein.dev/skein/internal/lib/backoff"
 )
 
 // By calls peers find each other after all their addresses have changed. A call is
@@ -51,12 +52,11 @@ func (p *Pool) findMissingPeers(ctx context.Context) {
 			return
 		case <-p.peerMissing:
 		}
-		for wait := firstCall; p.isPeerMissing(); wait = min(2*wait, lastCall) {
+		pause := backoff.New(firstCall, lastCall)
+		for p.isPeerMissing() {
 			p.callMissingPeers(ctx)
-			select {
-			case <-ctx.Done():
+			if pause.Wait(ctx) != nil {
 				return
-			case <-time.After(wait):
 			}
 		}
 	}

@@ -24,6 +24,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/gossip/view"
+	"skein.dev/skein/internal/lib/change"
 )
 
 // Member describes a peer.
@@ -86,13 +87,13 @@ type Pool struct {
 
 	callsSent uint64 // sent so far; only findMissingPeers counts them
 
-	mu        sync.Mutex             // guards the fields below
-	machine   *view.Machine          // stepped by Run alone
-	inbox     []view.Event           // events not stepped yet
-	peers     []member.Peer          // the machine's peers, replaced as a whole
-	reachable []Member               // those of them that a notice may reach, likewise
-	misses    bool                   // a peer on record is out of reach
-	changed   chan struct{}          // closed at the next change
+	mu        sync.Mutex    // guards the fields below
+	machine   *view.Machine // stepped by Run alone
+	inbox     []view.Event  // events not stepped yet
+	peers     []member.Peer // the machine's peers, replaced as a whole
+	reachable []Member      // those of them that a notice may reach, likewise
+	misses    bool          // a peer on record is out of reach
+	changed   change.Signal // of peers
 	list      *memberlist.Memberlist // nil while Run does not run
 }
 
@@ -129,7 +130,7 @@ func New(cfg Config) (*Pool, error) {
 		return nil, fmt.Errorf("gossip: make keyring: %w", err)
 	}
 	p := &Pool{
-		cfg: cfg, ring: ring, eventQueued: make(chan struct{}, 1), peerMissing: make(chan struct{}, 1), changed: make(chan struct{}),
+		cfg: cfg, ring: ring, eventQueued: make(chan struct{}, 1), peerMissing: make(chan struct{}, 1),
 		machine: view.New(cfg.Self, cfg.Timing, time.Now()),
 	}
 	p.peers = p.machine.Peers()
@@ -148,9 +149,7 @@ func (p *Pool) Peers() []member.Peer {
 
 // Changed implements member.View.
 func (p *Pool) Changed() <-chan struct{} {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.changed
+	return p.changed.Next()
 }
 
 // SetRecords tells the pool which peers are on record (the Peer objects), this

@@ -137,8 +137,7 @@ func (p *Pool) publishLocked(ctx context.Context) {
 			p.cfg.Log.InfoContext(ctx, "peer changed", "peer", n.Name, "from", old[n.Name], "to", n.State)
 		}
 	}
-	close(p.changed)
-	p.changed = make(chan struct{})
+	p.changed.Notify()
 }
 
 // probePeer asks daemon and guard at once, so that a machine that swallows

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync"
+
+	"skein.dev/skein/internal/lib/change"
 )
 
 // onDemand runs a process only while it is wanted: the standby while the daemon is away, the
@@ -13,10 +15,10 @@ type onDemand struct {
 
 	mu      sync.Mutex // guards the fields below
 	wanted  bool
-	changed chan struct{} // closed when wanted changes
+	changed change.Signal
 }
 
-func newOnDemand(u *unit) *onDemand { return &onDemand{unit: u, changed: make(chan struct{})} }
+func newOnDemand(u *unit) *onDemand { return &onDemand{unit: u} }
 
 // setWanted says whether the process shall run, and returns at once.
 func (s *onDemand) setWanted(yes bool) {
@@ -24,15 +26,14 @@ func (s *onDemand) setWanted(yes bool) {
 	defer s.mu.Unlock()
 	if s.wanted != yes {
 		s.wanted = yes
-		close(s.changed)
-		s.changed = make(chan struct{})
+		s.changed.Notify()
 	}
 }
 
 func (s *onDemand) isWanted() (wanted bool, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.wanted, s.changed
+	return s.wanted, s.changed.Next()
 }
 
 // runWhileWanted does as is wanted until ctx ends. Then leave tells whether a process

@@ -20,6 +20,7 @@ import (
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/fencing"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/lib/change"
 )
 
 // WatchdogArg is the argument with which the guard's program becomes the watchdog, before the name
@@ -53,7 +54,7 @@ type watchdog struct {
 	mu      sync.Mutex // guards the fields below
 	state   watchdogState
 	waiting int           // requests that wait for a lease
-	renewed chan struct{} // closed when the lease is renewed
+	renewed change.Signal // when the lease is renewed
 	idle    time.Time     // since when there is nothing to do
 	unsaved bool          // the lease could not be written down last time
 }
@@ -157,7 +158,7 @@ func newWatchdog(ctx context.Context, cfg Config) (*watchdog, error) {
 	}
 	w := &watchdog{
 		path: watchdogStatePath(cfg.StateDir), cgroups: tree, timer: os.NewFile(uintptr(fd), "timer"), peers: newRenewer(cfg), log: log,
-		wake: make(chan struct{}, 1), state: st, renewed: make(chan struct{}), idle: time.Now(),
+		wake: make(chan struct{}, 1), state: st, idle: time.Now(),
 	}
 	return w, w.setTimerLocked() // nobody else has it yet
 }
@@ -274,8 +275,7 @@ func (w *watchdog) renewLease(ctx context.Context, asked fencing.Uptime, d time.
 		w.state.Lease = before
 		return false
 	}
-	close(w.renewed)
-	w.renewed = make(chan struct{})
+	w.renewed.Notify()
 	return true
 }
 

@@ -86,7 +86,7 @@ func (w *watchdog) allowPod(ctx context.Context, uid string, p FencedPod) error 
 	w.waiting++
 	defer func() { w.waiting-- }()
 	for !w.state.Lease.Valid(readUptime()) {
-		renewed := w.renewed
+		renewed := w.renewed.Next()
 		w.mu.Unlock()
 		select {
 		case w.wake <- struct{}{}:

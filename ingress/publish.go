@@ -23,6 +23,7 @@ import (
 	"skein.dev/skein/ingress/feed"
 	"skein.dev/skein/ingress/gateway"
 	"skein.dev/skein/ingress/route"
+	"skein.dev/skein/internal/lib/backoff"
 )
 
 const (
@@ -51,7 +52,7 @@ type served struct {
 // peers Services and statuses. It runs apart, so that no request waits for the API.
 func (s *Server) publishState(ctx context.Context) {
 	waiting := map[types.UID]time.Time{}
-	pause := firstPause
+	pause := backoff.New(firstPause, lastPause)
 	for {
 		var members <-chan struct{}
 		if s.cfg.View != nil {
@@ -62,10 +63,10 @@ func (s *Server) publishState(ctx context.Context) {
 		if state := s.served.Load(); state != nil {
 			waits, err := s.publishOnce(ctx, state, waiting)
 			if err != nil {
-				s.log.DebugContext(ctx, "cannot write what Ingresses and Gateways need", "err", err, "retryAfter", pause)
-				again, pause = time.After(pause), min(2*pause, lastPause)
+				s.log.DebugContext(ctx, "cannot write what Ingresses and Gateways need", "err", err, "retryAfter", pause.Current())
+				again = time.After(pause.Next())
 			} else {
-				pause = firstPause
+				pause.Reset()
 			}
 			if waits {
 				again = time.After(firstPause)

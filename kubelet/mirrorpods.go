@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"skein.dev/skein/api/mirrorpod"
+	"skein.dev/skein/internal/lib/backoff"
 	"skein.dev/skein/kubelet/lifecycle"
 	"skein.dev/skein/kubelet/staticpod"
 )
@@ -75,16 +76,16 @@ const (
 
 // run makes and deletes mirrors until ctx ends.
 func (m *mirrorPods) run(ctx context.Context) {
-	pause := mirrorRetry
+	pause := backoff.New(mirrorRetry, mirrorRetryMax)
 	for {
 		var retry <-chan time.Time
 		if err := m.syncMirrors(ctx); err == nil {
-			pause = mirrorRetry
+			pause.Reset()
 		} else {
-			if pause == mirrorRetryWarn && ctx.Err() == nil {
+			if pause.Current() == mirrorRetryWarn && ctx.Err() == nil {
 				m.k.log.WarnContext(ctx, "the API does not show a static pod as it is", "err", err)
 			}
-			retry, pause = time.After(pause), min(2*pause, mirrorRetryMax)
+			retry = time.After(pause.Next())
 		}
 		select {
 		case <-ctx.Done():

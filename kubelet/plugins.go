@@ -7,7 +7,7 @@ import (
 
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
-	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/lib/backoff"
 	"skein.dev/skein/kubelet/localapi"
 	"skein.dev/skein/kubelet/plugin"
 )
@@ -49,11 +49,12 @@ const (
 
 // keepServing calls serve until ctx ends: a disk that was full at the start may have room later.
 func (k *Kubelet) keepServing(ctx context.Context, name string, serve func() error) {
-	for pause := socketRetry; ; pause = min(2*pause, socketRetryMax) {
-		if err := serve(); err != nil && pause == socketRetry {
+	pause := backoff.New(socketRetry, socketRetryMax)
+	for {
+		if err := serve(); err != nil && pause.Current() == socketRetry {
 			k.log.ErrorContext(ctx, "socket not served", "name", name, "err", err)
 		}
-		if sleep.For(ctx, pause) != nil {
+		if pause.Wait(ctx) != nil {
 			return
 		}
 	}

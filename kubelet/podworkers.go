@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"skein.dev/skein/api/mirrorpod"
+	"skein.dev/skein/internal/lib/backoff"
 	"skein.dev/skein/kubelet/cri"
 	"skein.dev/skein/kubelet/hostport"
 	"skein.dev/skein/network/lb"
@@ -82,17 +83,13 @@ func (p *podWorkers) superviseWorker(ctx context.Context, w *podWorker) {
 		r.watchReferences(w.currentPod())
 		defer r.releasePod(w.uid)
 	}
-	for pause := panicPause; p.runWorker(ctx, w); pause = min(2*pause, panicPauseMax) {
+	pause := backoff.New(panicPause, panicPauseMax)
+	for p.runWorker(ctx, w) {
 		// Replace it before the pause: a pod without a worker would be taken for an
 		// orphan, and its changes would be lost.
 		w = p.replaceWorker(w)
 		p.publishHostPorts()
-		t := time.NewTimer(pause)
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			t.Stop()
-		}
+		_ = pause.Wait(ctx) // runWorker sees ctx
 	}
 	p.mu.Lock()
 	if p.byUID[w.uid] == w {

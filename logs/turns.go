@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"skein.dev/skein/internal/lib/change"
 	"skein.dev/skein/logs/query"
 )
 
@@ -21,10 +22,10 @@ const (
 type turns struct {
 	mu    sync.Mutex // guards the fields below
 	users map[string]bool
-	freed chan struct{} // is closed, and replaced, when a turn ends
+	freed change.Signal // when a turn ends
 }
 
-func newTurns() *turns { return &turns{users: map[string]bool{}, freed: make(chan struct{})} }
+func newTurns() *turns { return &turns{users: map[string]bool{}} }
 
 // takeTurn waits until it is the user's turn, which endTurn must end. Its error is a [query.Refusal].
 func (t *turns) takeTurn(ctx context.Context, user string) error {
@@ -32,7 +33,7 @@ func (t *turns) takeTurn(ctx context.Context, user string) error {
 	defer cancel()
 	for {
 		t.mu.Lock()
-		isFree, freed := len(t.users) < maxTurns && !t.users[user], t.freed
+		isFree, freed := len(t.users) < maxTurns && !t.users[user], t.freed.Next()
 		if isFree {
 			t.users[user] = true
 		}
@@ -54,6 +55,5 @@ func (t *turns) endTurn(user string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.users, user)
-	close(t.freed)
-	t.freed = make(chan struct{})
+	t.freed.Notify()
 }

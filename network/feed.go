@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/lib/change"
 )
 
 // Peer is a peer as the pod network needs it.
@@ -39,7 +40,7 @@ type Source interface {
 type Feed struct {
 	mu      sync.Mutex // guards the fields below
 	peers   []Peer
-	changed chan struct{}
+	changed change.Signal
 }
 
 // Set replaces the peers. Feed keeps the slices: the caller must not change
@@ -51,10 +52,7 @@ func (f *Feed) Set(peers []Peer) {
 		return
 	}
 	f.peers = peers
-	if f.changed != nil {
-		close(f.changed)
-		f.changed = nil
-	}
+	f.changed.Notify()
 }
 
 func samePeer(a, b Peer) bool {
@@ -71,10 +69,5 @@ func (f *Feed) Peers() []Peer {
 
 // Changed implements [Source].
 func (f *Feed) Changed() <-chan struct{} {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.changed == nil {
-		f.changed = make(chan struct{})
-	}
-	return f.changed
+	return f.changed.Next()
 }

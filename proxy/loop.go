@@ -17,6 +17,7 @@ import (
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/lib/backoff"
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/proxy/render"
 )
@@ -38,7 +39,7 @@ type syncLoop struct {
 	replicaVerified bool
 	hostPortsKnown  bool // Config.Ports has been set
 	fullSync        bool // sync all services, and read the kernel's state first
-	retryDelay      time.Duration
+	retryDelay      *backoff.Backoff
 	// unreaped has the new TCP fronts whose earlier connections are still to be deleted, not before reapAt.
 	unreaped []lb.Service
 	reapAt   time.Time
@@ -49,7 +50,7 @@ type syncLoop struct {
 
 func newSyncLoop(p *Proxy) *syncLoop {
 	return &syncLoop{
-		Proxy: p, fullSync: true, retryDelay: minRetry, health: newHealthChecks(p.cfg, p.log, p.monitor.isHealthy), reports: newRefusalReports(),
+		Proxy: p, fullSync: true, retryDelay: backoff.New(minRetry, maxRetry), health: newHealthChecks(p.cfg, p.log, p.monitor.isHealthy), reports: newRefusalReports(),
 		ports: listeners{heard: map[lb.Port]time.Time{}, named: map[string]bool{}},
 	}
 }
@@ -72,7 +73,7 @@ func (l *syncLoop) syncOnce(ctx context.Context) time.Duration {
 	}
 	l.monitor.recordSync(began, err != nil)
 	if err != nil {
-		l.log.WarnContext(ctx, "syncing services failed", "err", err, "retryAfter", l.retryDelay)
+		l.log.WarnContext(ctx, "syncing services failed", "err", err, "retryAfter", l.retryDelay.Current())
 		l.fullSync = true
 		select {
 		case <-l.dirty.Wake(): // by what this sync has marked itself
@@ -108,11 +109,9 @@ func (l *syncLoop) reapNewFronts(ctx context.Context) time.Duration {
 // chooseNextSync returns when to sync again without an event; 0: never.
 func (l *syncLoop) chooseNextSync(failed bool) time.Duration {
 	if failed || len(l.refused) > 0 {
-		wait := l.retryDelay
-		l.retryDelay = min(2*l.retryDelay, maxRetry)
-		return wait
+		return l.retryDelay.Next()
 	}
-	l.retryDelay = minRetry
+	l.retryDelay.Reset()
 	if !l.replicaVerified {
 		return unverifiedPoll
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"skein.dev/skein/internal/lib/change"
 	"skein.dev/skein/raftstore/fsm"
 )
 
@@ -20,7 +21,7 @@ type raftFSM struct {
 	expiries     *expiryQueue
 	pusher       *commitIndexPush
 	meshTime     *meshClock
-	rolesChanged *broadcast
+	rolesChanged *change.Signal
 }
 
 // Apply implements [raft.FSM].
@@ -42,7 +43,7 @@ func (r *raftFSM) ApplyBatch(logs []*raft.Log) []any {
 			r.proposer.resolveApplied(o)
 		}
 		if a.Roles {
-			r.rolesChanged.wakeAll()
+			r.rolesChanged.Notify()
 		}
 	}
 	r.meshTime.advanceTo(r.machine.State().Clock)
@@ -74,7 +75,7 @@ func (r *raftFSM) Restore(in io.ReadCloser) error {
 		r.meshTime.advanceTo(after.Clock)
 		r.proposer.failSent()
 		r.watches.wakeWatches(fsm.Applied{Reset: true})
-		r.rolesChanged.wakeAll()
+		r.rolesChanged.Notify()
 		r.applied.wakeReached(after)
 	}
 	return r.disk.dropEntriesBeforeGap()

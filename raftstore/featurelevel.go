@@ -17,7 +17,7 @@ func (s *Store) raiseFeatureLevel(ctx context.Context, t *leaderTerm) {
 		return
 	}
 	for {
-		reports := s.reported.nextSignal()
+		reports := s.reported.Next()
 		var servers []member.ServerID
 		for _, srv := range s.members.raftServers() {
 			servers = append(servers, member.ServerID(srv.ID))

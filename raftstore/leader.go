@@ -9,13 +9,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/lib/change"
 	"skein.dev/skein/raftstore/fsm"
 )
 
 // leaderTracker knows which peer leads the store, as far as this peer has heard.
 type leaderTracker struct {
 	raft            *raft.Raft
-	changed         *broadcast
+	changed         *change.Signal
 	leaderlessSince atomic.Pointer[time.Time] // nil: a leader is known
 }
 
@@ -52,7 +53,7 @@ func (l *leaderTracker) whileLeading(ctx context.Context, id member.ServerID) (c
 	go func() {
 		defer cancel()
 		for {
-			changed := l.changed.nextSignal()
+			changed := l.changed.Next()
 			if l.leaderID() != id {
 				return
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/lib/change"
 	"skein.dev/skein/raftstore/decide"
 )
 
@@ -27,11 +28,11 @@ type membership struct {
 	losses     decide.Losses
 	raft       *raft.Raft // nil until it runs
 	leavesVote bool       // this peer stops, and another is to vote in its place
-	changed    chan struct{}
+	changed    change.Signal
 }
 
 func newMembership(self Member) *membership {
-	return &membership{self: self, known: map[member.ServerID]Member{}, losses: decide.Losses{}, changed: make(chan struct{})}
+	return &membership{self: self, known: map[member.ServerID]Member{}, losses: decide.Losses{}}
 }
 
 // SetMembers replaces what the store knows of the full peers. The caller passes
@@ -60,8 +61,7 @@ func (m *membership) listWaiting(now time.Time) map[member.ServerID]bool {
 }
 
 func (m *membership) signalLocked() {
-	close(m.changed)
-	m.changed = make(chan struct{})
+	m.changed.Notify()
 }
 
 func (m *membership) setRaft(r *raft.Raft) {
@@ -88,9 +88,7 @@ func (m *membership) givesUpVote() bool {
 // nextChange returns a channel that is closed at the next SetMembers or
 // giveUpVote.
 func (m *membership) nextChange() <-chan struct{} {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.changed
+	return m.changed.Next()
 }
 
 // listMembers returns the members sorted by server id, this peer among them.

@@ -276,7 +276,7 @@ func (s *Store) sendProposals(ctx context.Context) {
 	defer tick.Stop()
 	leaderless, waited := time.Now(), false
 	for {
-		changed := s.leader.changed.nextSignal() // before leaderID, or a change between the two is missed
+		changed := s.leader.changed.Next() // before leaderID, or a change between the two is missed
 		leader := s.leader.leaderID()
 		if (leader == "" || leader == s.cfg.ServerID) && s.disk.isFull() {
 			s.proposer.failPending(pendingError(s.quorum.diskFullOutage(store.ErrNoSpace, s.cfg.ServerID))) // no other peer's disk can help
@@ -371,7 +371,7 @@ func (s *Store) sendBatch(ctx context.Context, leader member.ServerID, batch []*
 	defer cancel()
 	call, cancel = context.WithTimeout(call, s.disk.syncTimes.stretchTimeout(4*s.cfg.Timing.Election))
 	defer cancel()
-	changed := s.leader.changed.nextSignal()
+	changed := s.leader.changed.Next()
 	err := s.quorum.addFullDiskCause(s.forwardToLeader(call, leader, requestsOf(batch)), leader)
 	if err != nil {
 		select {

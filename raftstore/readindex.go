@@ -118,7 +118,7 @@ func (s *Store) Current(ctx context.Context) (store.View, error) {
 	defer cancel()
 	start := time.Now()
 	for {
-		changed := s.leader.changed.nextSignal()
+		changed := s.leader.changed.Next()
 		index, err := s.reads.findIndex(ctx)
 		if err == nil {
 			err = s.applied.waitForIndex(ctx, index)

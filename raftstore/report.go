@@ -44,7 +44,7 @@ func (s *Store) sendReports(ctx context.Context) {
 	tick := time.NewTicker(s.cfg.Timing.ReportInterval)
 	defer tick.Stop()
 	for {
-		changed := s.leader.changed.nextSignal()
+		changed := s.leader.changed.Next()
 		if leader := s.leader.leaderID(); leader != "" {
 			s.sendReport(ctx, leader)
 		}
@@ -124,7 +124,7 @@ func (s *Store) handleReport(ctx context.Context, from member.ServerID, rep deci
 	}
 	s.reports.Add(from, rep, s.raft.CommitIndex(), time.Now(), 2*s.cfg.Timing.RoleTimeout)
 	s.calls.recordFrozen(from, rep.Frozen)
-	s.reported.wakeAll()
+	s.reported.Notify()
 	switch {
 	case s.hasWrongData(ctx, from, rep):
 		return []byte(dataWrong), nil

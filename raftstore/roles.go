@@ -32,7 +32,7 @@ func (s *Store) AssignedAt(name role.Name) store.Revision {
 
 // RoleChanged returns a channel that is closed at the next change of an
 // assignment; take it before Assignments.
-func (s *Store) RoleChanged() <-chan struct{} { return s.rolesChanged.nextSignal() }
+func (s *Store) RoleChanged() <-chan struct{} { return s.rolesChanged.Next() }
 
 // ReportProgress says that the holder of a role does its work. A holder that does
 // not say so every 500 ms loses the role after some seconds.
@@ -86,7 +86,7 @@ func (s *Store) handleResign(from member.ServerID, payload []byte) error {
 	}
 	if a := s.machine.State().Role(f.Role); a.Epoch == f.Epoch && a.Holder == string(name) {
 		s.reports.Release(f, name, time.Now())
-		s.reported.wakeAll()
+		s.reported.Notify()
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (s *Store) reconcileRoles(ctx context.Context, t *leaderTerm) {
 	last := map[role.Name]fsm.Assigned{}
 	seen := map[role.Name]time.Time{} // when this leader first saw the assignments in last
 	for {
-		reports, members := s.reported.nextSignal(), s.members.nextChange()
+		reports, members := s.reported.Next(), s.members.nextChange()
 		st := s.machine.State()
 		now := time.Now()
 		for _, a := range st.Roles() {

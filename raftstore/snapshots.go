@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/internal/lib/backoff"
 )
 
 // trailingPart is the share of the log before a snapshot that stays behind it: a
@@ -28,22 +29,17 @@ const (
 // ends. Raft would count entries, which here hold from one kilobyte to a thousand
 // of them. After a failure it waits twice as long each time.
 func (s *Store) takeSnapshots(ctx context.Context) {
-	for wait := snapshotCheck; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
-		}
-		wait = min(2*wait, snapshotRetryMax)
+	pause := backoff.New(snapshotCheck, snapshotRetryMax)
+	for pause.Wait(ctx) == nil {
 		if !s.isSnapshotDue() {
-			wait = snapshotCheck
+			pause.Reset()
 			continue
 		}
 		if _, err := s.snapshotNow(ctx); err != nil && ctx.Err() == nil {
-			s.log.WarnContext(ctx, "could not take a snapshot", "err", err, "retryAfter", wait)
+			s.log.WarnContext(ctx, "could not take a snapshot", "err", err, "retryAfter", pause.Current())
 			continue
 		}
-		wait = snapshotCheck
+		pause.Reset()
 	}
 }
 

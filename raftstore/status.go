@@ -89,4 +89,4 @@ func (s *Store) Incarnation() string { return s.machine.State().Incarnation }
 
 // LeaderChanged returns a channel that is closed when another peer leads the
 // store, or none.
-func (s *Store) LeaderChanged() <-chan struct{} { return s.leader.changed.nextSignal() }
+func (s *Store) LeaderChanged() <-chan struct{} { return s.leader.changed.Next() }

@@ -14,6 +14,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/internal/lib/change"
 	"skein.dev/skein/raftstore/decide"
 	"skein.dev/skein/raftstore/fsm"
 )
@@ -52,12 +53,12 @@ type Store struct {
 	calls        lastCalls
 	leader       *leaderTracker
 	roleProgress *roleProgress
-	rolesChanged *broadcast
+	rolesChanged *change.Signal
 
 	// The duties of the leader.
 	term       atomic.Pointer[leaderTerm] // nil: this peer does not lead
 	reports    *decide.Reports
-	reported   *broadcast // a report came, or a resignation
+	reported   *change.Signal // a report came, or a resignation
 	expiries   *expiryQueue
 	commitPush *commitIndexPush
 	meshTime   *meshClock
@@ -95,8 +96,8 @@ func Open(c Config) (*Store, error) {
 		cfg: c, log: c.Log, closed: make(chan struct{}), givenUp: make(chan struct{}),
 		leadership: make(chan bool, 256), leaderObservations: make(chan raft.Observation, 64),
 		commitPush: &commitIndexPush{wake: make(chan struct{}, 1)}, meshTime: &meshClock{},
-		reports: decide.NewReports(), reported: newBroadcast(),
-		roleProgress: &roleProgress{}, rolesChanged: newBroadcast(),
+		reports: decide.NewReports(), reported: new(change.Signal),
+		roleProgress: &roleProgress{}, rolesChanged: new(change.Signal),
 		members: newMembership(Member{ServerID: c.ServerID, Name: c.Name, Address: c.Address, Declines: c.Declines}),
 	}
 	s.disk = &disk{storage: c.Storage, log: c.Log, closed: s.closed}
@@ -151,7 +152,7 @@ func (s *Store) startRaft() error {
 	s.disk.raft.Store(s.raft)
 	s.members.setRaft(s.raft)
 	s.committer = &committer{raftEnded: make(chan struct{}), raft: s.raft, state: s.machine.State, clock: s.meshTime}
-	s.leader = &leaderTracker{raft: s.raft, changed: newBroadcast()}
+	s.leader = &leaderTracker{raft: s.raft, changed: new(change.Signal)}
 	s.leader.recordLeader()
 	s.reads, s.quorum = newReadIndexer(s), newQuorumCheck(s)
 	s.raft.RegisterObserver(raft.NewObserver(s.leaderObservations, false, func(o *raft.Observation) bool {
@@ -254,7 +255,7 @@ func (s *Store) watchLeader(ctx context.Context) {
 			return
 		case <-s.leaderObservations:
 			s.leader.recordLeader()
-			s.leader.changed.wakeAll()
+			s.leader.changed.Notify()
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 // makes an election safe remains theirs.
 func (s *Store) replaceSilentLeader(ctx context.Context) {
 	for {
-		changed := s.leader.changed.nextSignal()
+		changed := s.leader.changed.Next()
 		var again <-chan time.Time
 		if s.raft.State() != raft.Leader {
 			wait := s.cfg.Timing.Heartbeat - time.Since(s.raft.LastContact())

@@ -23,7 +23,7 @@ func (s *Store) reconcileVoters(ctx context.Context, t *leaderTerm) {
 		return
 	}
 	for {
-		members, reports := s.members.nextChange(), s.reported.nextSignal()
+		members, reports := s.members.nextChange(), s.reported.Next()
 		c := s.assessVoters(t).NextConfirmed(func(id member.ServerID) bool {
 			ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.ReportInterval)
 			defer cancel()

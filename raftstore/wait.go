@@ -9,29 +9,6 @@ import (
 	"skein.dev/skein/raftstore/fsm"
 )
 
-// broadcast wakes all goroutines that wait for it at once, like a condition
-// variable that can be used in a select.
-type broadcast struct {
-	mu sync.Mutex // guards ch
-	ch chan struct{}
-}
-
-func newBroadcast() *broadcast { return &broadcast{ch: make(chan struct{})} }
-
-// nextSignal returns a channel that is closed at the next wakeAll.
-func (s *broadcast) nextSignal() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.ch
-}
-
-func (s *broadcast) wakeAll() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	close(s.ch)
-	s.ch = make(chan struct{})
-}
-
 // appliedWaiters are the goroutines that wait until the replica has applied a log
 // index or a revision. They are few, because reads share theirs, so a set without
 // order will do.

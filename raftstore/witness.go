@@ -95,7 +95,7 @@ func (s *Store) callFullPeer(ctx context.Context, patience time.Duration) bool {
 func (s *Store) handleWitnessReport(from member.ServerID, rep decide.Report) []byte {
 	rep = decide.Report{Last: rep.Last, Applied: rep.Last, Full: rep.Full}
 	s.reports.Add(from, rep, s.raft.CommitIndex(), time.Now(), 2*s.cfg.Timing.RoleTimeout)
-	s.reported.wakeAll()
+	s.reported.Notify()
 	needing := fullServers(s.members.voterIDs())
 	for _, m := range s.members.listMembers() {
 		if !m.Dead && !m.ServerID.IsWitness() { // it may vote soon

@@ -8,6 +8,8 @@ import (
 	"context"
 	"log/slog"
 	"time"
+
+	"skein.dev/skein/internal/lib/backoff"
 )
 
 // The first pause between two attempts and the longest one.
@@ -19,7 +21,8 @@ const (
 // UntilDone repeats f with growing pauses until it succeeds or ctx ends, whose
 // error it returns. The task names f in the log.
 func UntilDone(ctx context.Context, log *slog.Logger, task string, f func(context.Context) error) error {
-	for pause := MinPause; ; pause = min(2*pause, MaxPause) {
+	pause := backoff.New(MinPause, MaxPause)
+	for {
 		err := f(ctx)
 		if err == nil {
 			return nil
@@ -27,11 +30,11 @@ func UntilDone(ctx context.Context, log *slog.Logger, task string, f func(contex
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		log.DebugContext(ctx, "task failed, trying again", "task", task, "pause", pause, "err", err)
+		log.DebugContext(ctx, "task failed, trying again", "task", task, "pause", pause.Current(), "err", err)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(pause):
+		case <-time.After(pause.Next()):
 		}
 	}
 }

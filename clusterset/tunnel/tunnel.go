@@ -20,6 +20,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"skein.dev/skein/internal/lib/change"
 )
 
 // Config configures a Router.
@@ -44,12 +46,12 @@ type Router struct {
 	links    map[string][]netip.Prefix // nil: not known yet
 	summary  Summary
 	sessions []*session // the oldest first
-	changed  chan struct{}
+	changed  change.Signal
 }
 
 // New returns a router without sessions.
 func New(cfg Config) *Router {
-	r := &Router{cfg: cfg, changed: make(chan struct{})}
+	r := &Router{cfg: cfg}
 	r.table.Store(r.buildTableLocked(&table{}))
 	return r
 }
@@ -60,15 +62,12 @@ func (r *Router) changeTable(apply func()) {
 	defer r.mu.Unlock()
 	apply()
 	r.table.Store(r.buildTableLocked(r.table.Load()))
-	close(r.changed)
-	r.changed = make(chan struct{})
+	r.changed.Notify()
 }
 
 // Changed returns a channel that is closed when [Router.Routes] may have changed. Take it first.
 func (r *Router) Changed() <-chan struct{} {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.changed
+	return r.changed.Next()
 }
 
 // Routes returns the linked meshes by name, read-only. While known is false there may be more.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -14,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	podsapi "k8s.io/kubelet/pkg/apis/pods/v1alpha1"
 
+	"skein.dev/skein/internal/lib/change"
 	"skein.dev/skein/kubelet/plugin"
 )
 
@@ -25,8 +25,7 @@ type Pods struct {
 	// List returns the node's pods, each with its latest status.
 	List func() []*corev1.Pod
 
-	mu      sync.Mutex    // guards the field below
-	changed chan struct{} // closed at the next change; nil while nobody waits
+	changed change.Signal
 }
 
 // Run serves the API below the kubelet's directory until ctx ends.
@@ -36,22 +35,12 @@ func (p *Pods) Run(ctx context.Context, rootDir string) error {
 
 // WakeWatchers says that List may return something else than before. It never blocks.
 func (p *Pods) WakeWatchers() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.changed != nil {
-		close(p.changed)
-		p.changed = nil
-	}
+	p.changed.Notify()
 }
 
 // watchChange returns a channel that the next WakeWatchers closes.
 func (p *Pods) watchChange() <-chan struct{} {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.changed == nil {
-		p.changed = make(chan struct{})
-	}
-	return p.changed
+	return p.changed.Next()
 }
 
 // ListPods returns all pods.

@@ -22,7 +22,7 @@ import (
 	"github.com/fsnotify/fsnotify"
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
-	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/lib/backoff"
 )
 
 // The delay before a failed registration is repeated, at first and at most.
@@ -158,7 +158,8 @@ func listSockets(dir string, w *fsnotify.Watcher) (map[string]fs.FileInfo, error
 // until ctx ends.
 func (r Registry) keepRegistered(ctx context.Context, socket string) {
 	var last string
-	for wait := registerRetry; ; wait = min(2*wait, registerRetryMax) {
+	pause := backoff.New(registerRetry, registerRetryMax)
+	for {
 		session, err := r.registerPlugin(ctx, socket)
 		if err == nil {
 			last = ""
@@ -167,7 +168,7 @@ func (r Registry) keepRegistered(ctx context.Context, socket string) {
 			last = err.Error()
 			r.Log.WarnContext(ctx, "plugin not registered", "socket", socket, "err", err)
 		}
-		if sleep.For(ctx, wait) != nil {
+		if pause.Wait(ctx) != nil {
 			return
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/godbus/dbus/v5"
 
 	"skein.dev/skein/api/atomicfile"
-	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/lib/backoff"
 )
 
 // The names of logind on the system bus: org.freedesktop.login1(5).
@@ -132,7 +132,8 @@ func (i Inhibitor) raiseDelay(ctx context.Context, bus *dbus.Conn) error {
 	if err := callMethod(ctx, systemd, "org.freedesktop.systemd1.Manager.KillUnit", "systemd-logind.service", "main", int32(syscall.SIGHUP)).Err; err != nil {
 		return fmt.Errorf("have logind read its settings: %w", err)
 	}
-	for pause := 50 * time.Millisecond; pause < 2*time.Second && sleep.For(ctx, pause) == nil; pause *= 2 {
+	pause := backoff.New(50*time.Millisecond, 2*time.Second)
+	for pause.Current() < 2*time.Second && pause.Wait(ctx) == nil {
 		if suffices() {
 			return nil
 		}

@@ -20,6 +20,7 @@ import (
 	"skein.dev/skein/api/logsearch"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/lib/backoff"
 	"skein.dev/skein/logs/record"
 	"skein.dev/skein/logs/store"
 )
@@ -168,7 +169,8 @@ func (f *Forwarder) Run(ctx context.Context) {
 		}
 	}()
 	var failure error
-	for pause := minPause; f.cfg.Target.URL != "" && ctx.Err() == nil; {
+	pause := backoff.New(minPause, maxPause)
+	for f.cfg.Target.URL != "" && ctx.Err() == nil {
 		_, appended := f.cfg.Store.End()
 		more, err := f.sendPage(ctx)
 		switch {
@@ -181,11 +183,10 @@ func (f *Forwarder) Run(ctx context.Context) {
 		f.reportRejected(ctx)
 		if failure = err; err != nil {
 			asked, _ := errors.AsType[throttling](err)
-			_ = sleep.For(ctx, max(pause, asked.pause)) // the loop looks at ctx
-			pause = min(2*pause, maxPause)
+			_ = sleep.For(ctx, max(pause.Next(), asked.pause)) // the loop looks at ctx
 			continue
 		}
-		if pause = minPause; !more {
+		if pause.Reset(); !more {
 			var reportDue <-chan time.Time
 			if f.rejected.lines > 0 {
 				reportDue = time.After(reportEvery)

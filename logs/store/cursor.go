@@ -33,7 +33,7 @@ type span struct {
 func (s *Store) End() (cursor uint64, appended <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.nextSeq, s.appended
+	return s.nextSeq, s.appended.Next()
 }
 
 // ReadFrom returns this machine's lines from a cursor on, less than 4 MiB of them; 0 is before all.

@@ -20,6 +20,7 @@ import (
 
 	"skein.dev/skein/api/history"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/lib/change"
 	"skein.dev/skein/logs/record"
 )
 
@@ -69,7 +70,7 @@ type Store struct {
 	marks    Marks  // whose lines are on disk
 	nextSeq  uint64 // of this machine's next line
 	savedSeq uint64 // follows its last line on disk
-	appended chan struct{}
+	appended change.Signal
 
 	spansMu sync.Mutex      // guards the field below
 	spans   map[string]span // of this machine's blocks, by path
@@ -89,7 +90,7 @@ func Open(c Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{cfg: c, dir: dir, wake: make(chan struct{}, 1), heads: map[member.Name]*head{}, marks: Marks{}, appended: make(chan struct{})}
+	s := &Store{cfg: c, dir: dir, wake: make(chan struct{}, 1), heads: map[member.Name]*head{}, marks: Marks{}}
 	if err := s.loadState(); err != nil {
 		c.Log.Warn("the positions in the logs are lost, all are read again", "err", err)
 	}
@@ -174,8 +175,7 @@ func (s *Store) Append(origin member.Name, lines *record.Batch, marks Marks) {
 		h.lines.Add(l)
 	}
 	if origin == s.cfg.Self && lines.Len() > 0 {
-		close(s.appended)
-		s.appended = make(chan struct{})
+		s.appended.Notify()
 	}
 }
 

@@ -3,6 +3,8 @@ package lb
 import (
 	"slices"
 	"sync"
+
+	"skein.dev/skein/internal/lib/change"
 )
 
 // Feed passes services that are not in the API, the host ports of this machine's
@@ -11,7 +13,7 @@ type Feed struct {
 	mu       sync.Mutex // guards the fields below
 	known    bool
 	services []Service
-	changed  chan struct{}
+	changed  change.Signal
 }
 
 // Set replaces the services. Feed keeps the slice: the caller must not change
@@ -23,10 +25,7 @@ func (f *Feed) Set(services []Service) {
 		return
 	}
 	f.known, f.services = true, services
-	if f.changed != nil {
-		close(f.changed)
-		f.changed = nil
-	}
+	f.changed.Notify()
 }
 
 // Services returns the services of the last Set, read-only. Before the first Set
@@ -40,10 +39,5 @@ func (f *Feed) Services() (services []Service, known bool) {
 // Changed returns a channel that is closed at the next change after the call;
 // call it before Services, or a change in between is missed.
 func (f *Feed) Changed() <-chan struct{} {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.changed == nil {
-		f.changed = make(chan struct{})
-	}
-	return f.changed
+	return f.changed.Next()
 }

@@ -9,6 +9,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/internal/lib/change"
 )
 
 // Suspicions is a [member.View] in which a peer is Suspect as soon as the store's leader has found it
@@ -18,13 +19,12 @@ type Suspicions struct {
 	store Store
 	view  member.View
 
-	mu      sync.Mutex    // guards the field below
-	changed chan struct{} // closed and replaced at each change
+	changed change.Signal
 }
 
 // NewSuspicions adds what the store knows to view. Changes are told while Run runs.
 func NewSuspicions(s Store, view member.View) *Suspicions {
-	return &Suspicions{store: s, view: view, changed: make(chan struct{})}
+	return &Suspicions{store: s, view: view}
 }
 
 // Peers implements [member.View].
@@ -41,16 +41,11 @@ func (s *Suspicions) Peers() []member.Peer {
 
 // Changed implements [member.View].
 func (s *Suspicions) Changed() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.changed
+	return s.changed.Next()
 }
 
 func (s *Suspicions) tellChange() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	close(s.changed)
-	s.changed = make(chan struct{})
+	s.changed.Notify()
 }
 
 // Run tells of the changes of the view and of the store until ctx ends.

@@ -16,6 +16,7 @@ import (
 
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/internal/lib/change"
 )
 
 // Store implements [store.Store].
@@ -26,7 +27,7 @@ type Store struct {
 	events    []*store.Event
 	roots     map[store.Revision]*btree.BTreeG[*store.KeyValue]
 	compacted store.Revision
-	changed   chan struct{}
+	changed   change.Signal
 	epochs    map[role.Name]uint64
 	timers    map[*time.Timer]struct{}
 	fault     error
@@ -35,12 +36,11 @@ type Store struct {
 // New returns a store at revision 1 without keys.
 func New() *Store {
 	s := &Store{
-		tree:    btree.NewG(32, func(a, b *store.KeyValue) bool { return a.Key < b.Key }),
-		rev:     1,
-		roots:   map[store.Revision]*btree.BTreeG[*store.KeyValue]{},
-		changed: make(chan struct{}),
-		epochs:  map[role.Name]uint64{},
-		timers:  map[*time.Timer]struct{}{},
+		tree:   btree.NewG(32, func(a, b *store.KeyValue) bool { return a.Key < b.Key }),
+		rev:    1,
+		roots:  map[store.Revision]*btree.BTreeG[*store.KeyValue]{},
+		epochs: map[role.Name]uint64{},
+		timers: map[*time.Timer]struct{}{},
 	}
 	s.roots[1] = s.tree.Clone()
 	return s
@@ -137,8 +137,7 @@ func (s *Store) applyLocked(t store.Txn) store.Result {
 	if changed {
 		s.rev = next
 		s.roots[next] = s.tree.Clone()
-		close(s.changed)
-		s.changed = make(chan struct{})
+		s.changed.Notify()
 	}
 	res.Revision = s.rev
 	return res
@@ -193,7 +192,7 @@ func (s *Store) At(rev store.Revision) (store.View, error) {
 func (s *Store) Wait(ctx context.Context, rev store.Revision) error {
 	for {
 		s.mu.Lock()
-		done, changed := s.rev >= rev, s.changed
+		done, changed := s.rev >= rev, s.changed.Next()
 		s.mu.Unlock()
 		if done {
 			return nil
@@ -251,7 +250,7 @@ func (w *watch) Next(ctx context.Context, wait bool) ([]*store.Event, store.Revi
 	}
 }
 
-func (w *watch) pollEvents() ([]*store.Event, chan struct{}, error) {
+func (w *watch) pollEvents() ([]*store.Event, <-chan struct{}, error) {
 	s := w.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -266,7 +265,7 @@ func (w *watch) pollEvents() ([]*store.Event, chan struct{}, error) {
 		}
 	}
 	w.seen = max(w.seen, s.rev)
-	return out, s.changed, nil
+	return out, s.changed.Next(), nil
 }
 
 type view struct {

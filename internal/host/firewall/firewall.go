@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/lib/backoff"
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/network/ns"
 )
@@ -122,8 +123,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 		last   Status
 		synced needs
 		retry  <-chan time.Time
-		pause  time.Duration
 	)
+	pause := backoff.New(time.Second, time.Minute)
 	for stale, first := true, true; ; first = false {
 		if want := k.gatherNeeds(); stale || last.Firewall.Found() && !reflect.DeepEqual(want, synced) {
 			now := k.sync(ctx, want)
@@ -134,10 +135,10 @@ func (k *Keeper) Run(ctx context.Context) error {
 				k.report(ctx, now)
 			}
 			last, synced, retry = now, want, nil
-			if pause = min(2*pause+time.Second, time.Minute); now.Err == nil {
-				pause = 0
+			if now.Err == nil {
+				pause.Reset()
 			} else {
-				retry = time.After(pause)
+				retry = time.After(pause.Next())
 			}
 		}
 		select {

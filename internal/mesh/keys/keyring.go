@@ -4,13 +4,13 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"crypto/x509"
-	"sync"
 	"sync/atomic"
 
 	"skein.dev/skein/api/store"
 	"skein.dev/skein/api/trust"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/lib/change"
 	"skein.dev/skein/link"
 )
 
@@ -21,13 +21,12 @@ type Keyring struct {
 
 	trusted map[identity.Authority]*trust.Bundle
 
-	mu       sync.Mutex // guards the field below
-	replaced chan struct{}
+	replaced change.Signal
 }
 
 // NewKeyring puts k in force.
 func NewKeyring(k *identity.Keyring) *Keyring {
-	l := &Keyring{trusted: map[identity.Authority]*trust.Bundle{}, replaced: make(chan struct{})}
+	l := &Keyring{trusted: map[identity.Authority]*trust.Bundle{}}
 	for _, a := range identity.Authorities() {
 		l.trusted[a] = trust.New(k.CAPEM(a))
 	}
@@ -41,17 +40,12 @@ func (l *Keyring) replaceKeyring(k *identity.Keyring) {
 	for a, b := range l.trusted {
 		b.Replace(k.CAPEM(a))
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	close(l.replaced)
-	l.replaced = make(chan struct{})
+	l.replaced.Notify()
 }
 
 // Changed returns a channel that is closed when the keyring is replaced next.
 func (l *Keyring) Changed() <-chan struct{} {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.replaced
+	return l.replaced.Next()
 }
 
 // Shareable returns what another peer or a backup may have of the keys: the next ones

@@ -12,6 +12,7 @@ import (
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/internal/lib/change"
 	"skein.dev/skein/link/presence"
 )
 
@@ -20,7 +21,7 @@ import (
 type Uplink struct {
 	mu      sync.Mutex // guards the fields below
 	now     presence.Uplink
-	changed chan struct{} // closed at the next change; nil: nobody waits
+	changed change.Signal
 }
 
 // Change applies a change, and wakes [Uplink.Follow].
@@ -28,19 +29,14 @@ func (u *Uplink) Change(apply func(*presence.Uplink)) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	apply(&u.now)
-	if u.changed != nil {
-		close(u.changed)
-		u.changed = nil
-	}
+	u.changed.Notify()
 }
 
-// Follow calls publish with the uplink, now and after each change, until ctx ends. One
-// may run at a time.
+// Follow calls publish with the uplink, now and after each change, until ctx ends.
 func (u *Uplink) Follow(ctx context.Context, publish func(presence.Uplink)) {
 	for {
 		u.mu.Lock()
-		now, changed := u.now, make(chan struct{})
-		u.changed = changed
+		now, changed := u.now, u.changed.Next()
 		u.mu.Unlock()
 		publish(now)
 		select {

@@ -21,6 +21,7 @@ import (
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/lib/backoff"
 	"skein.dev/skein/internal/mesh/join"
 	"skein.dev/skein/internal/mesh/wire"
 	"skein.dev/skein/link"
@@ -184,7 +185,8 @@ func (w *witness) keepTunnel(ctx context.Context, p identity.PeerAddress) error 
 	if slices.ContainsFunc(w.listPeers(), func(other identity.PeerAddress) bool { return other.Address == w.given }) {
 		addresses = addresses[:1] // if that peer is dead, to ask there would only hold this one up
 	}
-	for wait, warned := time.Duration(0), false; sleep.For(ctx, wait) == nil; wait = min(max(2*wait, firstRedial), witnessRedial) {
+	pause := backoff.New(firstRedial, witnessRedial)
+	for wait, warned := time.Duration(0), false; sleep.For(ctx, wait) == nil; wait = pause.Next() {
 		c, err := w.connectTo(ctx, p.Fingerprint, addresses[0])
 		switch {
 		case errors.Is(err, errWitnessRemoved):
@@ -194,10 +196,11 @@ func (w *witness) keepTunnel(ctx context.Context, p identity.PeerAddress) error 
 			w.log.InfoContext(ctx, "the witness is connected", "peer", p.Name, "address", addresses[0])
 			err := w.tunnels.Serve(ctx, c, true)
 			if w.log.DebugContext(ctx, "a tunnel has ended", "peer", p.Name, "err", err); time.Since(began) > witnessCheck {
-				wait, warned = 0, false
+				pause.Reset()
+				warned = false
 			}
 			continue
-		case !warned && wait == witnessRedial && addresses[0] == p.Address:
+		case !warned && pause.Current() == witnessRedial && addresses[0] == p.Address:
 			w.log.WarnContext(ctx, "the witness does not reach a peer; if `skein status` there shows no witness, it must join anew",
 				"peer", p.Name, "address", p.Address, "err", err)
 			warned = true

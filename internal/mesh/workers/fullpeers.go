@@ -16,8 +16,9 @@ import (
 	"time"
 
 	"skein.dev/skein/api/member"
-	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/lib/backoff"
+	"skein.dev/skein/internal/lib/change"
 	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/link/presence"
 	"skein.dev/skein/network"
@@ -52,7 +53,7 @@ type FullPeers struct {
 	all     map[member.ServerID]*fullPeer
 	home    member.ServerID // "" before the first report
 	peers   []member.Peer   // by the home's last report
-	changed chan struct{}   // closed at the next change of home or peers
+	changed change.Signal   // of home or peers
 	follow  func(*fullPeer) // starts to keep the connection; nil while Run does not run
 }
 
@@ -68,7 +69,7 @@ type fullPeer struct {
 
 // NewFullPeers begins with those that were last known.
 func NewFullPeers(c FullPeersConfig) *FullPeers {
-	f := &FullPeers{config: c, hello: c.Hello, all: map[member.ServerID]*fullPeer{}, changed: make(chan struct{})}
+	f := &FullPeers{config: c, hello: c.Hello, all: map[member.ServerID]*fullPeer{}}
 	for _, p := range c.Known {
 		f.all[p.ServerID] = &fullPeer{PeerAddress: p}
 	}
@@ -84,16 +85,14 @@ func (f *FullPeers) Peers() []member.Peer {
 
 // Changed implements member.View.
 func (f *FullPeers) Changed() <-chan struct{} {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.changed
+	return f.changed.Next()
 }
 
 // FindHome returns the home and its address; it waits until there is one, or ctx ends.
 func (f *FullPeers) FindHome(ctx context.Context) (member.ServerID, string, error) {
 	for {
 		f.mu.Lock()
-		changed, p := f.changed, f.all[f.home]
+		changed, p := f.changed.Next(), f.all[f.home]
 		if p != nil && p.session != nil {
 			defer f.mu.Unlock()
 			return p.ServerID, p.Address, nil
@@ -146,7 +145,7 @@ const (
 
 // keepConnected connects to p again and again, until ctx ends or the worker was removed.
 func (f *FullPeers) keepConnected(ctx context.Context, p *fullPeer) error {
-	wait := firstReconnect
+	pause := backoff.New(firstReconnect, lastReconnect)
 	for {
 		began := time.Now()
 		err := f.connectTo(ctx, p)
@@ -157,10 +156,10 @@ func (f *FullPeers) keepConnected(ctx context.Context, p *fullPeer) error {
 			return nil //nolint:nilerr // that is why it has ended
 		}
 		f.config.Log.DebugContext(ctx, "no connection to a full peer", "peer", p.Name, "err", err)
-		if wait = min(2*wait, lastReconnect); time.Since(began) > lastReconnect {
-			wait = firstReconnect
+		if time.Since(began) > lastReconnect {
+			pause.Reset()
 		}
-		if sleep.For(ctx, wait) != nil {
+		if pause.Wait(ctx) != nil {
 			return nil //nolint:nilerr // ctx has ended
 		}
 	}
@@ -228,8 +227,7 @@ func (f *FullPeers) applyChange(ctx context.Context, apply func()) {
 	if p := f.all[f.home]; p != nil && p.report != nil {
 		f.applyReportLocked(ctx, p.report)
 	}
-	close(f.changed)
-	f.changed = make(chan struct{})
+	f.changed.Notify()
 }
 
 // chooseHomeLocked returns the home for as long as it does its work, else the best other one:
