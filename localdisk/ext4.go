@@ -44,18 +44,31 @@ func withholdBlocks(device string, blocks int64) error {
 // readCeiling returns how many bytes of its image the file system on a device may use in all. It is false
 // if withholdBlocks was not called for it. The file system may be mounted where this process cannot see it.
 func readCeiling(device, image string) (int64, bool) {
+	s := readSuperblock(image)
+	withheld, err := strconv.ParseInt(readSetting(filepath.Join(ext4Settings, device, "reserved_clusters")), 10, 64)
+	return (s.blocks - withheld) * s.blockSize, err == nil && s.blocks > 0 && withheld > countWithheldByDefault(s.blocks)
+}
+
+// superblock has the counts of an ext4. The kernel brings free up to date when it unmounts or freezes it.
+type superblock struct{ blocks, free, blockSize int64 }
+
+// countTaken returns how many bytes the file system has handed out, or needs itself.
+func (s superblock) countTaken() int64 { return max(s.blocks-s.free, 0) * s.blockSize }
+
+// readSuperblock returns the counts of the ext4 in an image, zeros if it has none or cannot be read.
+func readSuperblock(image string) superblock {
 	f, err := os.Open(image)
 	if err != nil {
-		return 0, false
+		return superblock{}
 	}
 	defer func() { _ = f.Close() }() // only read
-	var super [28]byte               // the start of struct ext4_super_block
-	if _, err := f.ReadAt(super[:], 1024); err != nil {
-		return 0, false
+	const magic = 0xef53
+	var super [58]byte // the start of struct ext4_super_block
+	if _, err := f.ReadAt(super[:], 1024); err != nil || binary.LittleEndian.Uint16(super[56:]) != magic {
+		return superblock{}
 	}
-	blocks, blockSize := int64(binary.LittleEndian.Uint32(super[4:])), int64(1024)<<min(binary.LittleEndian.Uint32(super[24:]), 6)
-	withheld, err := strconv.ParseInt(readSetting(filepath.Join(ext4Settings, device, "reserved_clusters")), 10, 64)
-	return (blocks - withheld) * blockSize, err == nil && withheld > countWithheldByDefault(blocks)
+	field := func(at int) int64 { return int64(binary.LittleEndian.Uint32(super[at:])) }
+	return superblock{blocks: field(4), free: field(12), blockSize: 1024 << min(field(24), 6)}
 }
 
 // readSetting returns the value in a file of /sys, "" if there is none.

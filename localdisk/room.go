@@ -43,7 +43,7 @@ func (p *Provisioner) listSpare(group volumeGroup) ([]spareVolume, error) {
 		}
 		if p.driver.volumes.isThin(handleOf(pv)) {
 			placed, _ := p.driver.volumes.measureThinImage(handleOf(pv), nil)
-			size = max(placed, estimateOverhead(size))
+			size = max(placed, p.driver.volumes.measureNeed(handleOf(pv), size))
 		}
 		out = append(out, spareVolume{pv, size})
 	}

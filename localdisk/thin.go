@@ -50,16 +50,17 @@ type imageRef struct {
 
 // createSparse makes the image of a thin volume at a path, with the place for a copy of from.
 func (d *Driver) createSparse(path string, size int64, from imageRef) (f *os.File, err error) {
-	var copied int64
+	var copied, taken int64
 	if from.id != "" {
 		if copied, err = from.dir.measureCopy(from.id); err != nil {
 			return nil, err
 		}
+		taken = readSuperblock(from.dir.pathOf(from.id)).countTaken()
 	}
 	if f, err = createFile(path); err != nil {
 		return nil, err
 	}
-	err = d.takeThinSpace(max(estimateOverhead(size), copied), func() error {
+	err = d.takeThinSpace(max(estimateOverhead(size), copied, taken), func() error {
 		if err := errors.Join(f.Truncate(size), writeMark(filepath.Dir(path), thinFile, "")); err != nil || copied == 0 {
 			return err
 		}
@@ -72,7 +73,8 @@ func (d *Driver) createSparse(path string, size int64, from imageRef) (f *os.Fil
 }
 
 // measureThinImage returns how many bytes a thin image has on the disk, and how many more it was
-// promised: those that its file system has taken, if it is mounted, and at least its overhead.
+// promised: those that its file system has taken, and at least its overhead. What a file has preallocated
+// is a hole in the image, and no allowance holds up writes to it.
 func (d imageDir) measureThinImage(id string, mounts map[string]thinMount) (placed, promised int64) {
 	var st unix.Stat_t
 	if unix.Stat(d.pathOf(id), &st) != nil {
@@ -82,12 +84,17 @@ func (d imageDir) measureThinImage(id string, mounts map[string]thinMount) (plac
 	if m, ok := mounts[id]; ok {
 		promised = max(m.taken-placed, 0)
 	} else if filepath.Base(string(d)) != snapshotsDir {
-		promised = max(estimateOverhead(st.Size)-placed, 0)
+		promised = max(d.measureNeed(id, st.Size)-placed, 0)
 	}
 	if d.hasMark(id, sharedFile) {
 		promised += placed
 	}
 	return placed, promised
+}
+
+// measureNeed returns how many bytes of the disk a thin volume of a size needs while it is not mounted.
+func (d imageDir) measureNeed(id string, size int64) int64 {
+	return max(estimateOverhead(size), min(readSuperblock(d.pathOf(id)).countTaken(), size))
 }
 
 // ThinSpace says how much room the thin volumes of a node have, in bytes.

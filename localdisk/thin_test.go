@@ -270,6 +270,29 @@ func TestAThinVolumeDoesNotTakeWhatWasPromised(t *testing.T) {
 	})
 }
 
+// No allowance holds up writes to what a file has preallocated.
+func TestPreallocatedBlocksStayPromisedWhileAThinVolumeIsNotMounted(t *testing.T) {
+	dir := onSmallDisk(t)
+	d := newThinDriver(t, dir)
+	createThin(t, d, "database", 256*mebibyte)
+	const preallocated = 112 * mebibyte
+	use(t, d, "database", "", func(at string) {
+		runProgram(t, "fallocate", "-l", fmt.Sprint(preallocated), filepath.Join(at, "table"))
+	})
+	clone := requestThin("clone", 256*mebibyte)
+	clone.VolumeContentSource = fromVolume("database")
+	if _, err := d.CreateVolume(t.Context(), clone); status.Code(err) != codes.ResourceExhausted {
+		t.Errorf("a clone whose preallocated file does not fit: %v", err)
+	}
+	_, err := d.DeleteVolume(t.Context(), &csi.DeleteVolumeRequest{VolumeId: "clone"})
+	must(t, err)
+	createThin(t, d, "greedy", 256*mebibyte)
+	use(t, d, "greedy", "", func(at string) { must(t, fillUp(filepath.Join(at, "file"))) })
+	if left := measureAvailable(t, dir); left < keptFree+preallocated {
+		t.Errorf("%d MiB of the disk are left for the reserve and the preallocated file", left>>20)
+	}
+}
+
 // The peers of a lab share a disk.
 func TestThinVolumesOfTwoDriversLeaveTheReserveTogether(t *testing.T) {
 	dir := onSmallDisk(t)
