@@ -153,9 +153,17 @@ func waitsForLocalPath(c *corev1.PersistentVolumeClaim) bool {
 }
 
 // ensureLocalPath creates the class local-path if there is none: the cluster may be older than that class.
+// Whoever may make a claim causes this, so it is not done where an administrator has removed skein-local.
 func (p *Provisioner) ensureLocalPath(ctx context.Context) error {
 	if _, err := p.classes.Get(localPathClass); err == nil {
 		return nil
+	}
+	builtIn, err := p.kit.Client.StorageV1().StorageClasses().Get(ctx, ClassName, metav1.GetOptions{ResourceVersion: "0"})
+	if apierrors.IsNotFound(err) || err == nil && builtIn.Provisioner != DriverName {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("read storage class %s: %w", ClassName, err)
 	}
 	return p.createClass(ctx, newClass(localPathClass))
 }

@@ -34,15 +34,16 @@ func TestAClassSaysHowItsVolumesAreMade(t *testing.T) {
 }
 
 func TestTheClassLocalPathExistsUnlessUsersHaveTheirOwn(t *testing.T) {
-	driver, _ := newDefaultObjects(nil)
+	driver, builtIn := newDefaultObjects(nil)
 	theirs := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: localPathClass}, Provisioner: "rancher.io/local-path"}
 	for rule, c := range map[string]struct {
 		client        *fake.Clientset
 		first, second string // its provisioner before and after a claim names it
 	}{
-		"a new cluster":   {fake.NewClientset(), DriverName, DriverName},
-		"an older one":    {fake.NewClientset(driver), "", DriverName},
-		"one with theirs": {fake.NewClientset(theirs), theirs.Provisioner, theirs.Provisioner},
+		"a new cluster":           {fake.NewClientset(), DriverName, DriverName},
+		"an older one":            {fake.NewClientset(driver, builtIn), "", DriverName},
+		"one without skein-local": {fake.NewClientset(driver), "", ""},
+		"one with theirs":         {fake.NewClientset(theirs), theirs.Provisioner, theirs.Provisioner},
 	} {
 		t.Run(rule, func(t *testing.T) {
 			n := newTestNode(t)
