@@ -3,6 +3,7 @@ package loadbalancer
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -38,7 +39,7 @@ func (c *Controller) assignFromPool(ctx context.Context, svc *corev1.Service, po
 	}
 	want, why := allocateAddresses(svc, newPoolCluster(pools, known, nodes))
 	if slices.Equal(want, addresspool.Addresses(svc)) && choosePoolGrant(svc, want, time.Now()).Equal(portgrant.Read(svc)) {
-		c.reportMissing(svc, why)
+		c.reportUnmet(svc, want, why)
 		return nil
 	}
 	c.assigning.Lock()
@@ -59,10 +60,20 @@ func (c *Controller) assignFromPool(ctx context.Context, svc *corev1.Service, po
 		return nil // its change causes the next reconcile
 	}
 	want, why = allocateAddresses(current, newPoolCluster(pools, all, nodes))
-	c.reportMissing(current, why)
+	c.reportUnmet(current, want, why)
 	var status []corev1.LoadBalancerIngress
 	for _, a := range want {
 		status = append(status, corev1.LoadBalancerIngress{IP: a.String(), IPMode: new(corev1.LoadBalancerIPModeVIP)})
 	}
 	return c.updateStatus(ctx, current, status, choosePoolGrant(current, want, time.Now()))
+}
+
+// reportUnmet tells users why a service does not get from pools what it asks for; why is empty if it does.
+func (c *Controller) reportUnmet(svc *corev1.Service, got []netip.Addr, why string) {
+	if len(got) == 0 {
+		c.reportMissing(svc, why)
+	} else if why != "" {
+		c.kit.Recorder.Eventf(svc, nil, corev1.EventTypeWarning, "AnnotationNotCarriedOut", "EnsureLoadBalancer",
+			"The service keeps its address, because MetalLB's annotations cannot be met: %s", why)
+	}
 }

@@ -54,9 +54,21 @@ func usesPool(svc *corev1.Service, pools []addresspool.Pool) bool {
 	return slices.ContainsFunc(pools, func(p addresspool.Pool) bool { return p.AssignsItself() && p.Serves(svc.Namespace) })
 }
 
-// allocateAddresses returns the service's addresses from pools, one of each of its families. It
-// keeps those that it has while it may. why says why there is none, or not all that it needs.
+// allocateAddresses returns the service's addresses from pools. why says why it does not get what it asks for.
+// While only MetalLB's annotations cannot be met it keeps those that it has, which an earlier version may have given it.
 func allocateAddresses(svc *corev1.Service, c poolCluster) (out []netip.Addr, why string) {
+	out, why = allocateAsAsked(svc, c)
+	if has := addresspool.Addresses(svc); why != "" && len(has) > 0 {
+		if kept, _ := allocateAsAsked(copyWithoutMetalLBWishes(svc), c); slices.Equal(kept, has) {
+			return kept, why
+		}
+	}
+	return out, why
+}
+
+// allocateAsAsked returns the service's addresses from pools, one of each of its families. It
+// keeps those that it has while it may. why says why there is none, or not all that it needs.
+func allocateAsAsked(svc *corev1.Service, c poolCluster) (out []netip.Addr, why string) {
 	wishes, err := parseWishes(cmp.Or(readRequest(svc, c.pools).addresses, svc.Spec.LoadBalancerIP))
 	if err != nil {
 		return nil, err.Error()

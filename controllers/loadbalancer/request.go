@@ -48,6 +48,17 @@ func readRequest(svc *corev1.Service, pools []addresspool.Pool) (r request) {
 	return r
 }
 
+// copyWithoutMetalLBWishes returns the service without those of MetalLB's annotations that name a pool or addresses.
+func copyWithoutMetalLBWishes(svc *corev1.Service) *corev1.Service {
+	svc = svc.DeepCopy()
+	for _, annotation := range []string{addresspool.Annotation, addresspool.AddressesAnnotation} {
+		for _, key := range addresspool.Spellings(annotation)[1:] {
+			delete(svc.Annotations, key)
+		}
+	}
+	return svc
+}
+
 // parseWishes returns the addresses that a service asks for.
 func parseWishes(text string) ([]netip.Addr, error) {
 	if text == "" {

@@ -65,6 +65,25 @@ func TestMetalLBsAnnotationsChooseAddresses(t *testing.T) {
 	}
 }
 
+// Earlier versions did not read the annotations, and may have given the address to another service.
+func TestAServedServiceKeepsItsAddressWhileMetalLBsAnnotationsCannotBeMet(t *testing.T) {
+	t.Parallel()
+	pools := addresspool.Read([]*v1alpha1.AddressPool{newPool("all", "198.51.100.1-198.51.100.9"), newPool("full", "203.0.113.9")})
+	holder := newPoolService("b", 80, nil, "203.0.113.9")
+	for _, tt := range []struct{ rule, annotations, has, want string }{
+		{"its address is taken", "metallb.io/loadBalancerIPs=203.0.113.9", "198.51.100.4", "[198.51.100.4]"},
+		{"its pool is used up", "metallb.universe.tf/address-pool=full", "198.51.100.4", "[198.51.100.4]"},
+		{"they contradict each other", "metallb.io/address-pool=full metallb.io/loadBalancerIPs=198.51.100.7", "198.51.100.4", "[198.51.100.4]"},
+		{"a new one waits", "metallb.io/loadBalancerIPs=203.0.113.9", "", "[]"},
+		{"so does one with our annotation", "mesh.skein.dev/addresses=203.0.113.9", "198.51.100.4", "[]"},
+	} {
+		svc := newPoolService("a", 80, annotate(tt.annotations), strings.Fields(tt.has)...)
+		if got, why := allocateAddresses(svc, newPoolCluster(pools, []*corev1.Service{holder, svc}, nil)); fmt.Sprint(got) != tt.want || why == "" {
+			t.Errorf("%s: got %v, %q; want %s and a reason", tt.rule, got, why, tt.want)
+		}
+	}
+}
+
 func TestServicesShareAnAddressByMetalLBsRules(t *testing.T) {
 	t.Parallel()
 	const local, taken = corev1.ServiceExternalTrafficPolicyLocal, "198.51.100.7 is taken by ns/b, and cannot be shared: "
