@@ -16,13 +16,13 @@ import (
 // newAccountKey makes the verbs for the keys that sign service account tokens.
 func newAccountKey(c Config) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "service-account-key", Short: "List, replace and drop the keys of service account tokens",
-		Long: "Tokens of service accounts are signed with one key that all full peers have. " +
-			"rotate makes a new one for new tokens; those of the old key stay good until it is dropped. " +
-			"Bound tokens are renewed within an hour; tokens in Secrets never are: make those anew before dropping their key.",
+		Use: "service-account-key", Short: "List, rotate and drop the signing keys of service account tokens",
+		Long: "Service account tokens are signed with one key that all full peers share. " +
+			"rotate creates a new key for new tokens; tokens signed with the old key stay valid until it is dropped. " +
+			"Bound tokens are renewed within an hour. Tokens in Secrets are never renewed: recreate them before dropping their key.",
 	}
 	cmd.AddCommand(
-		c.newAccountKeyVerb("list", "List the keys, the one that signs first", "GET", ""),
+		c.newAccountKeyVerb("list", "List the keys, starting with the signing key", "GET", ""),
 		c.newAccountKeyVerb("rotate", "Sign new tokens with a new key", "POST", "made a new key for service account tokens"),
 		newAccountKeyDrop(c),
 	)
@@ -33,9 +33,9 @@ func newAccountKeyDrop(c Config) *cobra.Command {
 	var force bool
 	var out output
 	cmd := &cobra.Command{
-		Use: "drop ID", Short: "Forget a key: all tokens it signed become worthless", Args: cobra.ExactArgs(1),
-		Long: "drop makes all tokens worthless that the key has signed. Within an hour after it was replaced " +
-			"pods still use such tokens, and it is refused. An ID that begins with a hyphen goes behind `--`.",
+		Use: "drop ID", Short: "Delete a key and invalidate all tokens signed with it", Args: cobra.ExactArgs(1),
+		Long: "drop invalidates all tokens signed with the key. It is refused for an hour after the key was replaced, " +
+			"because pods still use such tokens. Put `--` before an ID that begins with a hyphen.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := out.checkFormat(); err != nil {
 				return err
@@ -53,7 +53,7 @@ func newAccountKeyDrop(c Config) *cobra.Command {
 		},
 	}
 	out.addFlag(cmd.Flags())
-	cmd.Flags().BoolVar(&force, "force", false, "drop it though running pods may use its tokens: they are refused until theirs are renewed")
+	cmd.Flags().BoolVar(&force, "force", false, "drop the key even if running pods use its tokens; the API rejects them until they are renewed")
 	return cmd
 }
 
@@ -80,7 +80,7 @@ func checkReplaced(list tokenkey.List, id string, now time.Time) error {
 	}
 	return hint.Add(
 		fmt.Errorf("service account key %s: it was replaced %v ago, and running pods still use tokens that it signed: the API would refuse them", id, now.Sub(replaced).Round(time.Second)),
-		"say it again after "+safe.Local().Format("15:04")+", when they have new ones; --force does it now",
+		"try again after "+safe.Local().Format("15:04")+", when they have new ones; --force does it now",
 	)
 }
 
@@ -102,7 +102,7 @@ func (c Config) requestAccountKeys(ctx context.Context, out output, verb, id, do
 	var list tokenkey.List
 	if err := c.askMesh(ctx, meshRequest{
 		verb: verb, path: tokenkey.Path, query: map[string]string{"id": id}, done: done,
-		what: "service account keys", hint: "`skein service-account-key list` shows all",
+		what: "service account keys", hint: "`skein service-account-key list` lists the keys",
 	}, &list); err != nil {
 		return err
 	}

@@ -76,13 +76,13 @@ func (c Config) explainRefusal(cfg *rest.Config, r meshRequest, raw []byte, err 
 	text := said != "" && !json.Valid(raw)
 	switch {
 	case apierrors.IsNotFound(err) && (!text || said == "404 page not found"):
-		return hint.Add(fmt.Errorf("%s: the cluster at %s is not a Skein mesh", r.what, cfg.Host), "KUBECONFIG or --kubeconfig names another")
+		return hint.Add(fmt.Errorf("%s: the cluster at %s is not a Skein cluster", r.what, cfg.Host), "select another cluster with KUBECONFIG or --kubeconfig")
 	case text:
 		err = errors.New(said)
 	}
 	err = fmt.Errorf("%s: %w", r.what, err)
 	if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
-		return hint.Add(err, "say it as root on a peer, or with an administrator's kubeconfig")
+		return hint.Add(err, "run it as root on a peer, or with an administrator's kubeconfig")
 	}
 	if r.hint != "" {
 		err = hint.Add(err, r.hint)

@@ -21,9 +21,9 @@ import (
 // newCA makes the verbs for the mesh's certificate authorities.
 func newCA(c Config) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "ca", Short: "Show and replace the certificate authorities, and after a theft all keys",
-		Long: "The mesh signs all certificates by authorities of its own, whose keys every peer has. " +
-			"Peers renew their certificates, and the administrator's kubeconfig on their machines, by themselves.",
+		Use: "ca", Short: "Show and rotate the certificate authorities (CAs), or all keys after a compromise",
+		Long: "The cluster signs all certificates with its own CAs, whose keys every full peer has. " +
+			"Peers automatically renew their certificates and the administrator's kubeconfig on their machines.",
 	}
 	cmd.AddCommand(newCAStatus(c), newCARotate(c))
 	return cmd
@@ -32,7 +32,7 @@ func newCA(c Config) *cobra.Command {
 func newCAStatus(c Config) *cobra.Command {
 	var out output
 	cmd := &cobra.Command{
-		Use: "status", Short: "Show the authorities, the certificates of the peer that answers, and when they end", Args: cobra.NoArgs,
+		Use: "status", Short: "Show the CAs, the certificates of the responding peer, and when they expire", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := out.checkFormat(); err != nil {
 				return err
@@ -52,20 +52,20 @@ func newCARotate(c Config) *cobra.Command {
 	var now, finish bool
 	var out output
 	cmd := &cobra.Command{
-		Use: "rotate", Short: "Replace the authorities and the gossip key", Args: cobra.NoArgs,
-		Long: "rotate makes new authorities, which sign from then on. Nothing breaks: the old ones stay trusted for 90 days, " +
-			"so that users get new kubeconfigs meanwhile, or until --finish. A peer that is off follows when it is back.\n\n" +
-			"After a theft --now makes every key new and gives up the old ones at once: authorities, the peers' own keys, gossip, " +
-			"service account tokens and sealed Secrets. Join tokens are revoked, and a witness is removed. All kubeconfigs are worthless then but those that " +
+		Use: "rotate", Short: "Rotate the CAs and the gossip key", Args: cobra.NoArgs,
+		Long: "rotate creates new CAs, which sign all new certificates. The old CAs stay trusted for 90 days, or until --finish, " +
+			"so that users have time to get new kubeconfigs. An offline peer catches up when it returns.\n\n" +
+			"After a compromise, --now replaces every key and stops trusting the old ones immediately: CAs, the peers' own keys, gossip, " +
+			"service account tokens and sealed Secrets. Join tokens are revoked, and a witness is removed. All kubeconfigs become invalid, except those that " +
 			"the peers keep on their own machines; pods get new tokens and read them within a minute or two. " +
-			"Take a stolen machine out first: `skein remove NAME`.\n\n" +
-			"Whatever cuts it off, the mesh goes on by itself; to say it again shows how far it is.",
+			"Remove a stolen machine first: `skein remove NAME`.\n\n" +
+			"If the command is interrupted, the rotation continues; run it again to see the progress.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := out.checkFormat(); err != nil {
 				return err
 			}
 			if now && finish {
-				return hint.Add(errors.New("--now and --finish exclude each other"), "--now is for after a theft; it finishes a rotation that is under way, too")
+				return hint.Add(errors.New("--now and --finish exclude each other"), "use --now after a compromise; it also finishes a rotation in progress")
 			}
 			s, err := c.rotateAuthorities(cmd.Context(), now, finish)
 			if err != nil || s == nil {
@@ -74,8 +74,8 @@ func newCARotate(c Config) *cobra.Command {
 			return c.printAuthorities(out, s)
 		},
 	}
-	cmd.Flags().BoolVar(&now, "now", false, "after a theft: make every key new, and trust no old one any more")
-	cmd.Flags().BoolVar(&finish, "finish", false, "give up the old authorities of the rotation that is under way")
+	cmd.Flags().BoolVar(&now, "now", false, "after a compromise: replace every key and stop trusting the old ones")
+	cmd.Flags().BoolVar(&finish, "finish", false, "finish the rotation in progress: stop trusting the old CAs")
 	out.addFlag(cmd.Flags())
 	return cmd
 }
@@ -83,10 +83,10 @@ func newCARotate(c Config) *cobra.Command {
 // rotateAuthorities begins a rotation, or finishes it, and waits until the mesh has followed. The
 // status is nil if the kubeconfig in use has become worthless by it.
 func (c Config) rotateAuthorities(ctx context.Context, now, finish bool) (*rotation.Status, error) {
-	verb, theft, until, done := "POST", "", rotation.Sign, "new authorities sign"
+	verb, theft, until, done := "POST", "", rotation.Sign, "rotated the CAs"
 	switch {
 	case finish:
-		verb, until, done = "PUT", rotation.Done, "gave up the old authorities"
+		verb, until, done = "PUT", rotation.Done, "retired the old CAs"
 	case now:
 		s, err := c.askRotation(ctx, "GET", "")
 		if err == nil && s.UnderWay() && !s.Theft { // its new keys may be stolen as well
@@ -95,7 +95,7 @@ func (c Config) rotateAuthorities(ctx context.Context, now, finish bool) (*rotat
 		if err != nil || s == nil {
 			return nil, err
 		}
-		theft, until, done = "true", rotation.Done, "made all keys new"
+		theft, until, done = "true", rotation.Done, "replaced all keys"
 	}
 	if _, err := c.askRotation(ctx, verb, theft); err != nil {
 		return nil, err
@@ -107,12 +107,12 @@ func (c Config) rotateAuthorities(ctx context.Context, now, finish bool) (*rotat
 	say := c.stepPrinter()
 	say(done)
 	if s != nil && len(s.Away) > 0 {
-		say(strings.Join(s.Away, ", ") + ": away, and following when back")
+		say(strings.Join(s.Away, ", ") + ": offline, will catch up on return")
 	}
 	if until == rotation.Done {
-		say("kubeconfigs and join tokens from before are worthless: `skein kubeconfig` and `skein token create` on a peer make new ones")
+		say("earlier kubeconfigs and join tokens are now invalid: create new ones with `skein kubeconfig` and `skein token create` on a peer")
 	} else if s != nil {
-		say("kubeconfigs from before are good until " + s.Until.Format(time.DateOnly) + ": `skein kubeconfig` makes new ones")
+		say("earlier kubeconfigs are valid until " + s.Until.Format(time.DateOnly) + ": `skein kubeconfig` creates new ones")
 	}
 	return s, nil
 }
@@ -130,7 +130,7 @@ const (
 // waitForRotation waits until the peers that run have done a step. It returns nil if the
 // kubeconfig in use has become worthless over it.
 func (c Config) waitForRotation(ctx context.Context, step string) (*rotation.Status, error) {
-	const goesOn = "the mesh goes on by itself: `skein ca status` shows how far it is"
+	const goesOn = "the rotation continues in the background: `skein ca status` shows the progress"
 	last, since, good, said := &rotation.Status{}, time.Now(), time.Now(), time.Now()
 	for {
 		c.target.reloadKubeconfig() // the peer writes its own anew
@@ -152,7 +152,7 @@ func (c Config) waitForRotation(ctx context.Context, step string) (*rotation.Sta
 		}
 		if time.Since(since) > rotationWithin {
 			if err == nil {
-				err = fmt.Errorf("%s, and not all have followed: %s", s, strings.Join(s.Behind, ", "))
+				err = fmt.Errorf("%s, but not all peers have caught up: %s", s, strings.Join(s.Behind, ", "))
 			}
 			return nil, hint.Add(err, goesOn)
 		}
@@ -195,7 +195,7 @@ func (c Config) printAuthorities(out output, s *rotation.Status) error {
 			lines = append(lines, "not yet done by "+strings.Join(s.Behind, ", "))
 		}
 		if len(s.Away) > 0 {
-			lines = append(lines, "away, and following when back: "+strings.Join(s.Away, ", "))
+			lines = append(lines, "offline, will catch up on return: "+strings.Join(s.Away, ", "))
 		}
 		_, _ = fmt.Fprintf(w, "\n%s\n", c.spellCommands(strings.Join(lines, "; ")))
 	})

@@ -41,10 +41,10 @@ func newCheck(c Config) *cobra.Command {
 	var cis bool
 	cmd := &cobra.Command{
 		Use:   "check",
-		Short: "Tell what this machine lacks for being a peer; change nothing",
-		Long: "check looks at what `skein up`, `join` and `start` would: kernel, cgroups, ports, addresses, disk and the files that the " +
-			"configuration names. It takes their flags. On a machine that is a peer it goes by that one's settings. It fails if the peer could not start; " +
-			"warnings are about what would trouble it. Whether other machines can be reached is for `skein join` to say.",
+		Short: "Check whether this machine can run a peer, without changing anything",
+		Long: "check runs the same checks as `skein up`, `join` and `start`: kernel, cgroups, ports, addresses, disk and the files that the " +
+			"configuration refers to. It accepts their flags. On an existing peer it uses that peer's settings. It fails if the peer could not start, " +
+			"and warns about anything that could cause problems later. Only `skein join` tests whether other machines are reachable.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := out.checkFormat(); err != nil {
@@ -84,7 +84,7 @@ func listIdleKeys(cmd *cobra.Command, file string) (all []finding) {
 	genericclioptions.NewConfigFlags(true).AddFlags(kubectls)
 	kubectls.VisitAll(func(f *pflag.Flag) {
 		if f.Name != "token" && cmd.Flags().Changed(f.Name) { // on the command line it would have been refused
-			all = append(all, finding{Result: resultWarn, Message: fmt.Sprintf("%s: the key %s is kubectl's, and means nothing to a peer", file, f.Name)})
+			all = append(all, finding{Result: resultWarn, Message: fmt.Sprintf("%s: the key %s is a kubectl option and does not apply to a peer", file, f.Name)})
 		}
 	})
 	return all

@@ -6,7 +6,7 @@ import "maps"
 // without "skein".
 func listExamples() map[string]string {
 	all := map[string]string{
-		"up": `  skein up --detach                           # a cluster of one peer, which goes on without this terminal
+		"up": `  skein up --detach                           # a cluster of one peer, running in the background
   skein up --name node1 --address 192.168.1.10 --detach
   skein up --config peer.yaml --detach        # a file whose keys are the flags below`,
 		"join": `  skein join 192.168.1.10 --token-file token --detach
@@ -17,26 +17,26 @@ func listExamples() map[string]string {
 		"check": `  skein check                                 # before skein up or join
   skein check --overlay wireguard --port 7443
   skein check --cis -o json`,
-		"stop": `  skein stop && skein start --detach          # containers go on meanwhile`,
+		"stop": `  skein stop && skein start --detach          # containers keep running`,
 		"promote": `  skein promote --token-file token
   ssh node1 skein token create | skein promote --token-file -`,
 		"demote": `  ssh node1 skein token create --worker | skein demote --token-file -`,
 		"witness": `  ssh node1 skein token create --witness | skein witness node1 --token-file -
-  skein witness                               # from then on`,
+  skein witness                               # on later starts`,
 		"leave":  `  skein leave && skein reset --yes            # this machine is free for something else`,
-		"remove": `  skein remove node1                          # its machine has burned`,
-		"recover": `  skein recover                               # what would go on, and what would be lost
+		"remove": `  skein remove node1                          # its machine is lost for good`,
+		"recover": `  skein recover                               # what would be kept, and what would be lost
   skein recover --yes`,
-		"reset": `  skein reset --yes                           # leaves the mesh first`,
+		"reset": `  skein reset --yes                           # leaves the cluster first`,
 		"upgrade": `  skein upgrade --binary ./skein              # from any peer, as root
-  ./skein upgrade --dry-run                   # the new program itself: what would it do?
+  ./skein upgrade --dry-run                   # preview an upgrade to this binary
   skein upgrade --back`,
 		"status": `  skein status
   skein status -o json`,
 		"ui": `  skein ui
   skein ui --kubeconfig ann.yaml -n shop
   ssh -t -L 8001:127.0.0.1:8001 node1 sudo skein ui --port 8001   # for the browser of a laptop`,
-		"kubeconfig": `  skein kubeconfig --user bob > bob.yaml      # for Bob, who may do nothing yet
+		"kubeconfig": `  skein kubeconfig --user bob > bob.yaml      # for Bob, who has no permissions yet
   skein create clusterrolebinding bob-view --clusterrole=view --user=bob
   skein kubeconfig --user ann --group dev --ttl 7d > ann.yaml
   skein create rolebinding dev-edit --clusterrole=edit --group=dev -n shop
@@ -51,12 +51,12 @@ func listExamples() map[string]string {
   (umask 077; skein token create > token)     # a file for skein join --token-file`,
 		"token list": `  skein token list
   skein token list -o json`,
-		"token revoke": `  skein token revoke abcdef                   # the ID, as the list has it`,
+		"token revoke": `  skein token revoke abcdef                   # the ID, as shown by skein token list`,
 		"ca": `  skein ca status
   skein ca rotate`,
 		"ca status": `  skein ca status
   skein ca status -o json`,
-		"ca rotate": `  skein ca rotate                                     # in three months, or with --finish, the old ones go
+		"ca rotate": `  skein ca rotate                                     # the old CAs are retired after 90 days, or with --finish
   skein remove node3 --force && skein ca rotate --now # node3 was stolen`,
 		"sealing-key": `  skein sealing-key list
   skein sealing-key rotate`,
@@ -110,7 +110,7 @@ func listImageAndLabExamples() map[string]string {
   skein image list -o json`,
 		"lab": `  skein lab up --peers 3 --images build/images
   export KUBECONFIG=$(skein lab kubeconfig)
-  skein lab kill p1; skein status             # what does the mesh do?
+  skein lab kill p1; skein status             # what does the cluster do?
   skein lab down`,
 		"lab import": `  docker save app:1 | skein lab import -`,
 		"lab exec":   `  skein lab exec p1 -- ip addr`,

@@ -45,9 +45,9 @@ func writeHelp(cmd *cobra.Command, present string) {
 		_, _ = fmt.Fprintf(w, "\n%s:\n%s", g.title, usages)
 	}
 	if cmd.HasAvailableSubCommands() {
-		_, _ = fmt.Fprintf(w, "\n\"%s COMMAND --help\" tells more of each.", cmd.CommandPath())
+		_, _ = fmt.Fprintf(w, "\nUse \"%s COMMAND --help\" for more information about a command.", cmd.CommandPath())
 	}
-	_, _ = fmt.Fprintf(w, "\n\"%s options\" lists the flags that all commands have.\n", cmd.Root().Name())
+	_, _ = fmt.Fprintf(w, "\n\"%s options\" lists the flags common to all commands.\n", cmd.Root().Name())
 }
 
 // usageLine returns the command line of cmd with its arguments.

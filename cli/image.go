@@ -13,7 +13,7 @@ import (
 )
 
 func newImage(c Config) *cobra.Command {
-	cmd := &cobra.Command{Use: "image", Short: "Bring images to the mesh, and see to those of this machine"}
+	cmd := &cobra.Command{Use: "image", Short: "Import images into the cluster, and manage this machine's images"}
 	cmd.AddCommand(newImageImport(c), newImageList(c), newImagePull(c), newImageRemove(c))
 	return cmd
 }
@@ -26,10 +26,10 @@ func newImageImport(c Config) *cobra.Command {
 	var here bool
 	cmd := &cobra.Command{
 		Use:   "import FILE...",
-		Short: "Import images from tar files on all machines of the mesh",
-		Long: "import loads images from tar files (OCI layouts, or what `docker save` wrote; - reads the standard input) " +
-			"on every node of the mesh, so that pods find them wherever they run. A node that is off, or joins later, " +
-			"gets them from the others when a pod there wants them.",
+		Short: "Import images from tar files on all machines of the cluster",
+		Long: "import loads images from tar files (OCI layouts or the output of `docker save`; - reads standard input) " +
+			"on every node of the cluster, so that pods find them wherever they run. A node that is offline, or joins later, " +
+			"gets them from the others when one of its pods needs them.",
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			load := c.importOnMesh
@@ -44,7 +44,7 @@ func newImageImport(c Config) *cobra.Command {
 		},
 	}
 	at.addFlag(cmd.Flags())
-	cmd.Flags().BoolVar(&here, "here", false, "load them only on this machine, without asking the API; --data-dir says the same")
+	cmd.Flags().BoolVar(&here, "here", false, "load the images only on this machine, without using the API; implied by --data-dir")
 	return cmd
 }
 
@@ -66,14 +66,14 @@ func (c Config) importFiles(ctx context.Context, files []string, load importer) 
 		for _, name := range names {
 			_, _ = fmt.Fprintln(c.Streams.Out, name)
 			if strings.HasSuffix(name, ":latest") {
-				_, _ = fmt.Fprintln(c.Streams.ErrOut, "hint: for the tag latest pods ask a registry all the same, unless they say imagePullPolicy: IfNotPresent; use another tag")
+				_, _ = fmt.Fprintln(c.Streams.ErrOut, "hint: with the tag latest, pods still pull from a registry unless they set imagePullPolicy: IfNotPresent; use another tag")
 			}
 		}
 		if err != nil {
 			return err
 		}
 		if len(names) == 0 {
-			c.stepPrinter()("warning: " + path + " has no image with a name, so no pod can ask for it: save it by NAME:TAG, not by its ID")
+			c.stepPrinter()("warning: " + path + " has no named image, so no pod can refer to it: save it by NAME:TAG, not by its ID")
 		}
 	}
 	return nil
@@ -99,7 +99,7 @@ func (c Config) importFile(ctx context.Context, path string, load importer) ([]s
 	archive := &archiveReader{r: plain}
 	names, err := load(ctx, archive)
 	if damage := archive.damage.Load(); err != nil && damage != nil {
-		err = fmt.Errorf("read images from %s: it is cut off or damaged: %w", origin, *damage)
+		err = fmt.Errorf("read images from %s: it is truncated or corrupt: %w", origin, *damage)
 	}
 	return names, err
 }

@@ -19,7 +19,7 @@ import (
 // unpackArchive returns a reader of the tar file in r, which may be compressed. It goes by the first
 // bytes, not by a name. Machines are sent the plain tar file, which those of all versions take.
 func unpackArchive(r io.Reader) (io.Reader, error) {
-	const howToSave = "`docker save IMAGE | skein image import -` is how images get there"
+	const howToSave = "import images with `docker save IMAGE | skein image import -`"
 	in := bufio.NewReader(r)
 	raw, err := in.Peek(10)
 	switch head := string(raw); {

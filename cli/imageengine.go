@@ -36,7 +36,7 @@ func (p *ownPeerFlags) openEngine(ctx context.Context) (*engine.Engine, error) {
 		return e, nil
 	}
 	if e.Embedded() {
-		return nil, hint.Add(fmt.Errorf("the container engine of %s does not run: %w", cfg.Name, err), "`skein start --detach` starts it")
+		return nil, hint.Add(fmt.Errorf("the container engine of %s is not running: %w", cfg.Name, err), "`skein start --detach` starts it")
 	}
 	return nil, hint.Add(fmt.Errorf("the container engine at %s does not answer: %w", cfg.RuntimeEndpoint, err), "start it")
 }
@@ -54,7 +54,7 @@ func newImageList(c Config) *cobra.Command {
 	var out output
 	cmd := &cobra.Command{
 		Use: "list", Aliases: []string{"ls"},
-		Short: "List the images that this machine's engine has",
+		Short: "List the images on this machine",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := out.checkFormat(); err != nil {
@@ -95,7 +95,7 @@ func newImagePull(c Config) *cobra.Command {
 	var at ownPeerFlags
 	cmd := &cobra.Command{
 		Use:   "pull IMAGE...",
-		Short: "Have this machine's engine get images from their registries",
+		Short: "Pull images from their registries to this machine",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			e, err := at.openEngine(cmd.Context())
@@ -136,16 +136,16 @@ func (c Config) pullImage(ctx context.Context, e *engine.Engine, name string) (i
 
 func hintPull(err error) error {
 	if errors.Is(err, engine.ErrNotServed) {
-		return hint.Add(err, "check name and tag; a private image is pulled for pods that name imagePullSecrets")
+		return hint.Add(err, "check the name and tag; private images are pulled only for pods with imagePullSecrets")
 	}
-	return hint.Add(err, "if this machine does not reach the registry: `docker save IMAGE | skein image import -` on one that does")
+	return hint.Add(err, "if this machine cannot reach the registry, run `docker save IMAGE | skein image import -` on one that can")
 }
 
 func newImageRemove(c Config) *cobra.Command {
 	var at ownPeerFlags
 	cmd := &cobra.Command{
 		Use: "rm IMAGE...", Aliases: []string{"remove", "delete"},
-		Short: "Remove images, by name or ID, from this machine's engine",
+		Short: "Remove images from this machine, by name or ID",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			e, err := at.openEngine(cmd.Context())
@@ -162,7 +162,7 @@ func newImageRemove(c Config) *cobra.Command {
 				case errors.Is(err, engine.ErrNoImage):
 					return hint.Add(err, "`skein image list` shows those that this machine has, with their full names")
 				case errors.Is(err, engine.ErrImageInUse):
-					return hint.Add(err, "it can go when no container on this machine is made of it")
+					return hint.Add(err, "it can be removed once no container on this machine uses it")
 				case err != nil:
 					return err
 				}

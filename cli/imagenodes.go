@@ -43,7 +43,7 @@ func (c Config) importThrough(ctx context.Context, cfg *rest.Config, images io.R
 		return nil, told
 	}
 	if err != nil {
-		return nil, hint.Add(fmt.Errorf("import images: list the nodes of %s: %w", cfg.Host, err), "is a peer running there? `skein status` tells more")
+		return nil, hint.Add(fmt.Errorf("import images: list the nodes of %s: %w", cfg.Host, err), "is a peer running there? `skein status` shows details")
 	}
 	first := -1
 	for i := range nodes.Items {
@@ -52,7 +52,7 @@ func (c Config) importThrough(ctx context.Context, cfg *rest.Config, images io.R
 		}
 	}
 	if first < 0 {
-		return nil, hint.Add(errors.New("import images: no node is Ready"), "`skein status` tells more")
+		return nil, hint.Add(errors.New("import images: no node is Ready"), "`skein status` shows details")
 	}
 	missing := make([]error, len(nodes.Items))
 	names, err := c.addProgress(func(ctx context.Context, images io.Reader) ([]string, error) {
@@ -78,7 +78,7 @@ func (c Config) importThrough(ctx context.Context, cfg *rest.Config, images io.R
 			took++
 			continue
 		}
-		_, _ = fmt.Fprintf(c.Streams.ErrOut, "%s gets them when a pod there wants them: %s\n", nodes.Items[i].Name, escapeField(err.Error()))
+		_, _ = fmt.Fprintf(c.Streams.ErrOut, "%s will get them when one of its pods needs them: %s\n", nodes.Items[i].Name, escapeField(err.Error()))
 	}
 	_, _ = fmt.Fprintf(c.Streams.ErrOut, "imported on %d of %d nodes\n", took, len(nodes.Items))
 	return names, nil

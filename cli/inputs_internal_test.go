@@ -66,9 +66,9 @@ func TestImageArchivesAreUnpacked(t *testing.T) {
 		"tar":   "tar\n",
 		gzipped: "tar\n",
 		pack(func(w io.Writer) io.WriteCloser { z, _ := zstd.NewWriter(w); return z }): "tar\n",
-		gzipped[:len(gzipped)-9]: "cut off or damaged",
+		gzipped[:len(gzipped)-9]: "truncated or corrupt",
 		byXZ:                     "tar\n",
-		byXZ[:len(byXZ)-9]:       "cut off or damaged",
+		byXZ[:len(byXZ)-9]:       "truncated or corrupt",
 	} {
 		var out strings.Builder
 		c := Config{Streams: genericiooptions.IOStreams{In: strings.NewReader(archive), Out: &out, ErrOut: &out}}

@@ -28,7 +28,7 @@ const shortestToken = 64
 type joinToken struct{ text, file string }
 
 func (t *joinToken) addFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&t.text, "token", "", "join token itself; --token-file keeps it out of the shell's history and the list of processes")
+	fs.StringVar(&t.text, "token", "", "the join token; prefer --token-file, which keeps it out of the shell history and the process list")
 	fs.StringVar(&t.file, "token-file", "", "file with the join token; - is the standard input (default: $"+tokenFileEnv+")")
 }
 
@@ -42,7 +42,7 @@ func (t *joinToken) readToken(in io.Reader) (string, error) {
 	}
 	file := cmp.Or(t.file, os.Getenv(tokenFileEnv))
 	if file == "" {
-		return "", hint.Add(errors.New("a token is needed"), "`skein token create` on a peer of the mesh prints one; --token-file names the file it is in")
+		return "", hint.Add(errors.New("a token is needed"), "create one with `skein token create` on a peer, and pass its file with --token-file")
 	}
 	if file != "-" {
 		f, err := os.Open(file)
@@ -72,5 +72,5 @@ func findToken(text string) (string, error) {
 	case 1:
 		return found[0], nil
 	}
-	return "", hint.Add(errors.New("there are several tokens"), "leave one, or put # before the lines of the others")
+	return "", hint.Add(errors.New("there are several tokens"), "keep one, and delete the others or comment them out with #")
 }

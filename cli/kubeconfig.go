@@ -50,20 +50,20 @@ func newKubeconfig(c Config) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "kubeconfig",
 		Short: "Print a kubeconfig for use on other machines, with all peers in it",
-		Long: "kubeconfig prints a kubeconfig that works from anywhere the peers are reached. It has a context for each: " +
-			"when one is away, take another (--context NAME). If the API has a virtual address (skein setting list), the context vip is the current one.\n\n" +
-			"With --endpoint the current context leads to that DNS name or address, such as a load balancer's or a router's. The setting tls-san puts it into the API's certificate.\n\n" +
-			"With --user it is for that user, by a new key that nobody else has. The user may do nothing until roles are bound to " +
-			"the name or to a group, as the examples do; unbind them to end it, for a certificate cannot be taken back.\n\n" +
-			"With --linked it has a context for each linked cluster too, of that cluster's name. There the user is link:THIS-CLUSTER:USER, and may do what its administrator binds to that name.\n\n" +
-			"Without --user it has the credentials that are used here. On a peer those are the administrator's: whoever has them may do everything.",
+		Long: "kubeconfig prints a kubeconfig that works wherever the peers are reachable. It has a context for each peer: " +
+			"if one is down, use another (--context NAME). If the API has a virtual IP (skein setting list), the current context is vip.\n\n" +
+			"With --endpoint the current context points to that DNS name or address, such as a load balancer or a router. The setting tls-san adds it to the API's certificate.\n\n" +
+			"With --user the kubeconfig is for that user, with a newly generated key. The user has no permissions until roles are bound to " +
+			"the name or to a group, as in the examples. Certificates cannot be revoked: to end access, delete the bindings.\n\n" +
+			"With --linked it also has a context for each linked cluster, named after that cluster. There the user is link:THIS-CLUSTER:USER, with the roles that its administrator binds to that name.\n\n" +
+			"Without --user it copies the current credentials. On a peer these are the administrator's, which grant full access.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if user.name == "" && (cmd.Flags().Changed("group") || cmd.Flags().Changed("ttl")) {
 				return hint.Add(errors.New("--group and --ttl are for a new user"), "name the user with --user")
 			}
 			if life := time.Duration(user.ttl); life < leastUserLife || life > mostUserLife {
-				return fmt.Errorf("ttl %s: a user's certificate is good for 10m to 365d", &user.ttl)
+				return fmt.Errorf("ttl %s: a user's certificate must be valid for 10m to 365d", &user.ttl)
 			}
 			cfg, err := c.clientConfig()
 			if err != nil {
@@ -75,11 +75,11 @@ func newKubeconfig(c Config) *cobra.Command {
 			return c.printUserKubeconfig(cmd.Context(), cfg, user)
 		},
 	}
-	cmd.Flags().StringVar(&user.name, "user", "", "name of the user it is for, to which roles are bound")
+	cmd.Flags().StringVar(&user.name, "user", "", "user to issue a certificate for; bind roles to this name")
 	cmd.Flags().StringSliceVar(&user.groups, "group", nil, "groups the user is in")
 	cmd.Flags().BoolVar(&user.linked, "linked", false, "add a context for each linked cluster; their links must have been made with --users")
-	cmd.Flags().Var(&user.at, "endpoint", "DNS name or address at which clients reach the API, with a port if that is not the peers' own")
-	cmd.Flags().Var(&user.ttl, "ttl", "how long the user's certificate is good for")
+	cmd.Flags().Var(&user.at, "endpoint", "DNS name or address at which clients reach the API, with a port if it differs from the peers'")
+	cmd.Flags().Var(&user.ttl, "ttl", "how long the user's certificate is valid")
 	return cmd
 }
 
@@ -90,7 +90,7 @@ func (c Config) printOwnKubeconfig(ctx context.Context, cfg *rest.Config, user u
 		return fmt.Errorf("kubeconfig: %w", err)
 	}
 	if len(own.CertData) == 0 || len(own.KeyData) == 0 {
-		return hint.Add(errors.New("kubeconfig: the credentials in use are not a client certificate that could be copied"), "--user makes one")
+		return hint.Add(errors.New("kubeconfig: the credentials in use are not a client certificate that could be copied"), "--user creates one")
 	}
 	user.name = "admin"
 	return c.printKubeconfig(ctx, cfg, user, identity.Pair{Chain: own.CertData, Key: own.KeyData})
@@ -110,8 +110,8 @@ func (c Config) printUserKubeconfig(ctx context.Context, cfg *rest.Config, user 
 	if err := c.printKubeconfig(ctx, cfg, user, pair); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(c.Streams.ErrOut, "made a certificate for the user %s, good for %s, in %s\n"+
-		"the user may do what roles are bound to, for example:\n  skein create clusterrolebinding %s-view --clusterrole=view --user=%s\n",
+	_, err = fmt.Fprintf(c.Streams.ErrOut, "created a certificate for the user %s, valid for %s, in %s\n"+
+		"the user has no permissions until you bind a role, for example:\n  skein create clusterrolebinding %s-view --clusterrole=view --user=%s\n",
 		user.name, &user.ttl, nameCluster(cfg), user.name, user.name)
 	return err
 }
@@ -153,7 +153,7 @@ func requestCertificate(ctx context.Context, client kubernetes.Interface, user u
 	ctx, cancel := context.WithTimeout(ctx, signWithin)
 	defer cancel()
 	if pair.Chain, err = csr.WaitForCertificate(ctx, client, made.Name, made.UID); err != nil {
-		return pair, hint.Add(fmt.Errorf("%s was not signed: %w", made.Name, err), "`skein status` shows whether somebody leads the controllers")
+		return pair, hint.Add(fmt.Errorf("%s was not signed: %w", made.Name, err), "`skein status` shows whether the controllers have a leader")
 	}
 	return pair, nil
 }

@@ -65,7 +65,7 @@ func (c Config) addEndpoint(ctx context.Context, out *identity.Kubeconfig, e end
 			added.TLSName = ""
 			break
 		}
-		_, _ = fmt.Fprintf(c.Streams.ErrOut, "The setting tls-san does not have %s, so the kubeconfig has tls-server-name. For clients that ignore that:\n  skein setting change tls-san '%s'\n",
+		_, _ = fmt.Fprintf(c.Streams.ErrOut, "The setting tls-san does not include %s, so the kubeconfig sets tls-server-name. For clients that ignore that field:\n  skein setting change tls-san '%s'\n",
 			e.host, sans.With(setting.SANs{e.host}))
 	}
 	out.Endpoints, out.Current = append(out.Endpoints, added), added.Name

@@ -31,7 +31,7 @@ type labFlags struct{ dir string }
 func (f *labFlags) openLab(c Config) (*lab.Lab, error) {
 	exe, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("find my own program: %w", err)
+		return nil, fmt.Errorf("find the skein binary: %w", err)
 	}
 	return lab.New(lab.Config{
 		Dir: f.dir, Commands: lab.Skein{Program: exe}, HasLeft: hasLeft,
@@ -51,29 +51,29 @@ func hasLeft(dataDir string) bool {
 
 func newLab(c Config) *cobra.Command {
 	f := &labFlags{}
-	cmd := &cobra.Command{Use: "lab", Short: "A mesh of several peers on this one machine, with faults on demand"}
+	cmd := &cobra.Command{Use: "lab", Short: "Run a test cluster of several peers on this machine, and inject faults"}
 	cmd.PersistentFlags().StringVar(&f.dir, "lab-dir", defaultLab, "directory of the lab")
 	cmd.AddCommand(
 		newLabUp(c, f), newLabStatus(c, f), newLabKubeconfig(c, f), newLabKill(c, f), newLabPause(c, f), newLabExec(c, f), newLabImport(c, f), newLabForward(f),
-		labVerb(c, f, "down", "Take the lab away and leave nothing behind", cobra.NoArgs,
+		labVerb(c, f, "down", "Delete the lab and all its data", cobra.NoArgs,
 			func(cmd *cobra.Command, l *lab.Lab, _ []string) error { return l.Down(cmd.Context()) }),
 		labVerb(c, f, "start PEER", "Start a peer that was stopped or killed", cobra.ExactArgs(1),
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Start(cmd.Context(), args[0]) }),
-		labVerb(c, f, "stop PEER", "Stop a peer in order; its containers go on", cobra.ExactArgs(1),
+		labVerb(c, f, "stop PEER", "Stop a peer gracefully; its containers keep running", cobra.ExactArgs(1),
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Stop(cmd.Context(), args[0]) }),
-		labVerb(c, f, "leave PEER", "Take a peer out of the mesh, and out of the lab", cobra.ExactArgs(1),
+		labVerb(c, f, "leave PEER", "Remove a peer from the cluster and the lab", cobra.ExactArgs(1),
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Leave(cmd.Context(), args[0]) }),
 		labVerb(c, f, "cut PEER...", "Cut peers off from the rest", cobra.MinimumNArgs(1),
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Cut(cmd.Context(), args...) }),
-		labVerb(c, f, "mute PEER...", "Have all that peers send be lost; they still hear the others", cobra.MinimumNArgs(1),
+		labVerb(c, f, "mute PEER...", "Drop all packets that the peers send; they still receive", cobra.MinimumNArgs(1),
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Mute(cmd.Context(), args...) }),
-		labVerb(c, f, "resume PEER", "Let a peer go on that was paused", cobra.ExactArgs(1),
+		labVerb(c, f, "resume PEER", "Resume a paused peer", cobra.ExactArgs(1),
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Resume(cmd.Context(), args[0]) }),
-		labVerb(c, f, "move PEER...", "Give peers other addresses, as new leases do", cobra.MinimumNArgs(1),
+		labVerb(c, f, "move PEER...", "Give peers new addresses, as new DHCP leases would", cobra.MinimumNArgs(1),
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Move(cmd.Context(), args...) }),
 		labVerb(c, f, "connect DIR", "Let the machines of this lab and of the one in DIR reach each other", cobra.ExactArgs(1),
 			func(cmd *cobra.Command, l *lab.Lab, args []string) error { return l.Connect(cmd.Context(), args[0]) }),
-		labVerb(c, f, "heal", "Undo all cuts, and let all peers be heard", cobra.NoArgs,
+		labVerb(c, f, "heal", "Undo all cuts and mutes", cobra.NoArgs,
 			func(cmd *cobra.Command, l *lab.Lab, _ []string) error { return l.Heal(cmd.Context()) }),
 	)
 	return cmd
@@ -93,7 +93,7 @@ func labVerb(c Config, f *labFlags, use, short string, args cobra.PositionalArgs
 func newLabUp(c Config, f *labFlags) *cobra.Command {
 	var m lab.Mesh
 	var images string
-	cmd := labVerb(c, f, "up", "Make the lab's mesh, or start it again", cobra.NoArgs,
+	cmd := labVerb(c, f, "up", "Create the lab's cluster, or start it again", cobra.NoArgs,
 		func(cmd *cobra.Command, l *lab.Lab, _ []string) error {
 			files, err := findImages(images)
 			if err != nil {
@@ -126,15 +126,15 @@ func newLabUp(c Config, f *labFlags) *cobra.Command {
 			c.stepPrinter()(describeLab(program, own, path, s.Outside))
 			return nil
 		})
-	cmd.Flags().IntVar(&m.Peers, "peers", 0, "how many peers (default 3, or those that the lab has)")
-	cmd.Flags().IntVar(&m.Workers, "workers", 0, "how many workers beside them (default those that the lab has)")
+	cmd.Flags().IntVar(&m.Peers, "peers", 0, "number of peers (default 3, or as many as the lab has)")
+	cmd.Flags().IntVar(&m.Workers, "workers", 0, "number of workers (default as many as the lab has)")
 	cmd.Flags().StringVar((*string)(&m.Network.IPFamily), "ip-family", "", "addresses of a new lab's machines, pods and Services: ipv4 (default), ipv6 or dual")
 	cmd.Flags().StringVar(&m.Network.Overlay, "overlay", "", "the peers' --overlay in a new lab (default auto)")
-	cmd.Flags().BoolVar(&m.Network.Cloud, "cloud", false, "a new lab is its peers' cloud provider, with routes to pods and load balancers")
+	cmd.Flags().BoolVar(&m.Network.Cloud, "cloud", false, "make a new lab act as its peers' cloud provider, with pod routes and load balancers")
 	cmd.Flags().IntVar(&m.Network.Number, "number", 0, "a new lab's machines have 198.18.NUMBER.0/24 and its pods 10.(244+NUMBER).0.0/16, so that it can be connected to another")
 	cmd.Flags().StringToStringVar(&m.Settings, "set", nil, "flags of skein up for the machines that are added, as proxy-mode=ipvs,monitoring=false")
 	cmd.Flags().StringVar(&images, "images", "", "directory whose .tar files are imported as images on every peer")
-	cmd.Flags().BoolVar(&m.Internet, "internet", false, "let the peers pull images from wherever this machine can; pods have no way out all the same")
+	cmd.Flags().BoolVar(&m.Internet, "internet", false, "let the peers pull images through this machine's network; pods still have no outside access")
 	return cmd
 }
 
@@ -142,14 +142,14 @@ func newLabUp(c Config, f *labFlags) *cobra.Command {
 // they are pasted: program and own are how skein and its verbs for this lab are called.
 func describeLab(program, own, kubeconfig string, outside bool) string {
 	text := fmt.Sprintf(`
-The mesh is Ready. Next:
+The cluster is Ready. Next:
   export KUBECONFIG=%[2]s
   %[1]s status
   %[1]s kubectl get nodes
   %[1]s kubectl port-forward service/NAME 8080:80   # node ports are the peers', not this machine's`, program, kubeconfig)
 	if !outside {
 		text += fmt.Sprintf(`
-The peers cannot pull images: they have no way out. Bring yours:
+The peers cannot pull images: they have no internet access. Import yours:
   docker save IMAGE | %s import -   # or make the lab with --internet`, own)
 	}
 	return text
@@ -172,7 +172,7 @@ func findImages(dir string) ([]string, error) {
 
 func newLabStatus(c Config, f *labFlags) *cobra.Command {
 	var out output
-	cmd := labVerb(c, f, "status", "Show the lab's peers and where they are reached", cobra.NoArgs,
+	cmd := labVerb(c, f, "status", "Show the lab's peers and their addresses", cobra.NoArgs,
 		func(_ *cobra.Command, l *lab.Lab, _ []string) error {
 			s, err := l.Status()
 			if err != nil {
@@ -211,11 +211,11 @@ func chosenPart(daemonOnly bool) string {
 
 func newLabPause(c Config, f *labFlags) *cobra.Command {
 	var daemonOnly bool
-	cmd := labVerb(c, f, "pause PEER", "Stop all processes of a peer where they are, as when a machine is suspended", cobra.ExactArgs(1),
+	cmd := labVerb(c, f, "pause PEER", "Freeze all processes of a peer, as if its machine were suspended", cobra.ExactArgs(1),
 		func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			return l.Pause(cmd.Context(), args[0], chosenPart(daemonOnly))
 		})
-	cmd.Flags().BoolVar(&daemonOnly, "daemon-only", false, "pause the daemon and nothing else; its guard replaces it after a while")
+	cmd.Flags().BoolVar(&daemonOnly, "daemon-only", false, "pause only the daemon; its guard replaces it after a while")
 	return cmd
 }
 
@@ -225,18 +225,18 @@ func newLabKill(c Config, f *labFlags) *cobra.Command {
 		func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			return l.Kill(cmd.Context(), args[0], chosenPart(daemonOnly))
 		})
-	cmd.Flags().BoolVar(&daemonOnly, "daemon-only", false, "kill the daemon and nothing else; its guard starts it again")
+	cmd.Flags().BoolVar(&daemonOnly, "daemon-only", false, "kill only the daemon; its guard restarts it")
 	return cmd
 }
 
 func newLabExec(c Config, f *labFlags) *cobra.Command {
-	return labVerb(c, f, "exec PEER -- COMMAND...", "Run a command on a peer; skein's verbs act on that peer, as on a machine of its own", cobra.MinimumNArgs(2),
+	return labVerb(c, f, "exec PEER -- COMMAND...", "Run a command on a peer; skein commands act on that peer, as on a real machine", cobra.MinimumNArgs(2),
 		func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			argv := args[1:]
 			if argv[0] == "skein" { // this one, which need not be on the PATH
 				exe, err := os.Executable()
 				if err != nil {
-					return fmt.Errorf("find my own program: %w", err)
+					return fmt.Errorf("find the skein binary: %w", err)
 				}
 				argv = append([]string{exe}, argv[1:]...)
 			}
@@ -276,7 +276,7 @@ func (c Config) importToLab(ctx context.Context, l *lab.Lab, files []string) err
 // into the lab.
 func newLabForward(f *labFlags) *cobra.Command {
 	return &cobra.Command{
-		Use: "forward", Hidden: true, Args: cobra.NoArgs, Short: "Forward loopback ports into the lab (the lab does this)",
+		Use: "forward", Hidden: true, Args: cobra.NoArgs, Short: "Forward loopback ports into the lab (run by the lab)",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			dir := strings.TrimSpace(f.dir)
 			both, ctx := errgroup.WithContext(cmd.Context())

@@ -46,7 +46,7 @@ func (c Config) checkRunning(ctx context.Context, p *peerFlags, settings []strin
 	case len(settings) > 0:
 		return true, hint.Add(err, "`skein stop` first: "+strings.Join(settings, ", ")+" takes effect when it starts")
 	case !p.detach:
-		return true, hint.Add(err, "`skein status` shows the mesh, `skein stop` stops the peer")
+		return true, hint.Add(err, "`skein status` shows the cluster, `skein stop` stops the peer")
 	}
 	c.stepPrinter()(fmt.Sprintf("peer %s runs already", p.config.Name))
 	return true, nil
@@ -74,7 +74,7 @@ func (l *launch) run(ctx context.Context) error {
 		err = l.waitReady(ctx, ended)
 	}
 	if err != nil && l.found != nil {
-		l.printStep("removing what was made")
+		l.printStep("removing what was created")
 		if slices.ContainsFunc(hint.Of(err), func(text string) bool { return strings.Contains(text, l.peer.DataDir) }) {
 			err = errors.New(err.Error()) // without the hint: the log that it names goes
 		}
@@ -92,9 +92,9 @@ func (l *launch) run(ctx context.Context) error {
 		l.sayReady(time.Since(begin))
 	case ctx.Err() != nil:
 	case runsOn && l.detach:
-		return hint.Append(err, "the peer runs on, and becomes Ready once that is fixed: `skein status` shows it, `skein stop` ends it")
+		return hint.Append(err, "the peer keeps running and becomes Ready once that is fixed: `skein status` shows it, `skein stop` stops it")
 	case runsOn: // as any program in the foreground, it ends when the peer does
-		l.printError(hint.Append(err, "the peer runs on, and becomes Ready once that is fixed; an interrupt stops it"))
+		l.printError(hint.Append(err, "the peer keeps running and becomes Ready once that is fixed; Ctrl-C stops it"))
 	default:
 		return err
 	}
@@ -105,7 +105,7 @@ func (l *launch) run(ctx context.Context) error {
 	case err := <-ended:
 		return guardEnded(l.peer, err)
 	case <-ctx.Done():
-		l.printStep("stopping; the containers go on")
+		l.printStep("stopping; the containers keep running")
 		return l.stopPeer(context.WithoutCancel(ctx), l.peer, false)
 	}
 }
@@ -124,7 +124,7 @@ func (l *launch) sayReady(after time.Duration) {
 	}
 	l.printStep("peer %s is Ready after %.1f s%s; kubeconfig: %s", l.peer.Name, after.Seconds(), at, l.peer.Kubeconfig)
 	if l.found != nil && l.peer.Kubeconfig == daemon.DefaultConfig().Kubeconfig { // else it would not find the peer
-		l.printStep("next: `skein token create` lets another machine in, and says how")
+		l.printStep("next: run `skein token create` to add another machine")
 	}
 }
 
@@ -133,7 +133,7 @@ func (l *launch) sayReady(after time.Duration) {
 func (l *launch) startGuard(ctx context.Context) (<-chan error, error) {
 	exe, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("find my own program: %w", err)
+		return nil, fmt.Errorf("find the skein binary: %w", err)
 	}
 	if l.isMachinesOwn() {
 		if err := loadEnvironment(); err != nil {

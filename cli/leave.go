@@ -27,14 +27,14 @@ func newStop(c Config) *cobra.Command {
 	var all, now bool
 	cmd := &cobra.Command{
 		Use:   "stop",
-		Short: "Stop this machine's peer; its containers go on",
-		Long: "stop ends the peer's daemon for a while. If it alone decides for the mesh, another peer " +
-			"takes that over before. Its containers go on, unless --all is given: then they get their preStop hooks and grace periods, " +
+		Short: "Stop this machine's peer; its containers keep running",
+		Long: "stop shuts down the peer's daemon until the next start. If the peer is the only voter, another peer " +
+			"takes over its vote first. Containers keep running, unless --all is given: then they are stopped with their preStop hooks and grace periods, " +
 			"up to two minutes.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if now && !all {
-				return hint.Add(errors.New("--now: without --all no container is ended"), "add --all, or leave out --now")
+				return hint.Add(errors.New("--now: without --all no container is stopped"), "add --all, or leave out --now")
 			}
 			cfg, err := at.loadPeer()
 			if err != nil {
@@ -44,7 +44,7 @@ func newStop(c Config) *cobra.Command {
 		},
 	}
 	at.addFlag(cmd.Flags())
-	cmd.Flags().BoolVar(&all, "all", false, "end the containers and containerd too")
+	cmd.Flags().BoolVar(&all, "all", false, "also stop the containers and containerd")
 	cmd.Flags().BoolVar(&now, "now", false, "with --all: kill the containers without their grace periods")
 	return cmd
 }
@@ -55,16 +55,16 @@ func (c Config) stopOwnPeer(ctx context.Context, cfg daemon.Config, all, now boo
 	around, err := daemon.LookAround(ctx, cfg)
 	switch {
 	case err == nil && around.Gone != nil:
-		next = fmt.Sprintf("It %s: `skein join` lets the machine in anew, `skein reset --yes` only removes what is left", around.Gone)
+		next = fmt.Sprintf("It %s: `skein join` adds the machine again, `skein reset --yes` only removes what is left", around.Gone)
 	case err == nil && around.Here != nil:
 		loss = around.Loss()
 	}
 	if loss != "" {
 		say(loss)
 	}
-	state := "its containers run on"
+	state := "its containers keep running"
 	if all {
-		state, err = "so have its containers", c.stopAll(ctx, cfg, now)
+		state, err = "and so have its containers", c.stopAll(ctx, cfg, now)
 	} else {
 		err = c.stopPeer(ctx, cfg, false)
 	}
@@ -85,7 +85,7 @@ func judgeHandover(ctx context.Context, cfg daemon.Config) string {
 	case err != nil || after.There == nil:
 		return "no other peer answers"
 	case after.There.Quorum:
-		return "the others have taken over and work on"
+		return "the other peers keep the cluster running"
 	}
 	return strings.Join(after.Others, ", ") + " can change nothing until it is back"
 }
@@ -102,9 +102,9 @@ func newLeave(c Config) *cobra.Command {
 	var how leaveFlags
 	cmd := &cobra.Command{
 		Use:   "leave",
-		Short: "Take this machine's peer out of the mesh in order",
-		Long: "leave says goodbye: the peer's pods are evicted, as by `kubectl drain`, and run elsewhere, its vote and its records go, " +
-			"and the peer stops. `skein reset` then removes its data. What keeps a pod from ending is told; if the peer cannot " +
+		Short: "Drain this machine's peer and remove it from the cluster",
+		Long: "leave evicts the peer's pods, as `kubectl drain` does, so that they run elsewhere, removes its vote and its records, " +
+			"and stops the peer. `skein reset` then removes its data. Anything that blocks an eviction is reported; if the peer cannot " +
 			"leave in time, it stays as it was.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -124,15 +124,15 @@ func newLeave(c Config) *cobra.Command {
 			if err := c.leaveMesh(cmd.Context(), cfg, around, how); err != nil {
 				return err
 			}
-			c.stepPrinter()(fmt.Sprintf("%s has left the mesh; there remain: %s. %s from here, `skein join` lets the machine in anew",
+			c.stepPrinter()(fmt.Sprintf("%s has left the cluster; remaining peers: %s. %s from here, `skein join` adds the machine again",
 				cfg.Name, strings.Join(around.Others, ", "), reset))
 			return nil
 		},
 	}
 	at.addFlag(cmd.Flags())
-	cmd.Flags().DurationVar(&how.timeout, "timeout", leaveWithin, "how long to wait for the mesh to let the peer go")
+	cmd.Flags().DurationVar(&how.timeout, "timeout", leaveWithin, "how long to wait for the peer to leave")
 	timeflag.AllowDays(cmd.Flags())
-	cmd.Flags().BoolVar(&how.force, "force", false, "end pods though a PodDisruptionBudget protects them")
+	cmd.Flags().BoolVar(&how.force, "force", false, "evict pods even if a PodDisruptionBudget protects them")
 	return cmd
 }
 
@@ -144,7 +144,7 @@ func (c Config) leaveMesh(ctx context.Context, cfg daemon.Config, around *daemon
 	if around.Here == nil { // its pods cannot be evicted, and other nodes will run them
 		if loss := around.Loss(); loss != "" { // its API may hang while it votes
 			return hint.Add(fmt.Errorf("%s does not answer, and stays as it is: %s", cfg.Name, loss),
-				"`skein stop && skein start --detach`, then say this again")
+				"run `skein stop && skein start --detach`, then try again")
 		}
 		if err := c.stopAll(ctx, cfg, how.now); err != nil {
 			return err
@@ -176,9 +176,9 @@ func newReset(c Config) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "reset",
 		Short: "Remove the peer, its containers and all its data from this machine",
-		Long: "reset takes the peer out of the mesh, as `skein leave` does, and removes it and all its data from this machine. " +
-			"Of a cluster's only peer it removes the cluster. The pods' volumes are deleted too, unless --keep-volumes is given. " +
-			"Files in the data directory that Skein did not make stay.",
+		Long: "reset takes the peer out of the cluster, as `skein leave` does, and removes it and all its data from this machine. " +
+			"On a cluster's only peer it deletes the cluster. The pods' volumes are deleted too, unless --keep-volumes is given. " +
+			"Files in the data directory that Skein did not create are kept.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := at.loadPeer()
@@ -187,7 +187,7 @@ func newReset(c Config) *cobra.Command {
 			}
 			around, err := daemon.LookAround(cmd.Context(), cfg)
 			if err != nil && !how.force {
-				return hint.Add(err, "`skein reset --yes --force` removes the peer without a look at the mesh")
+				return hint.Add(err, "`skein reset --yes --force` removes the peer without checking the cluster")
 			}
 			volumes := daemon.DescribeVolumes(cmd.Context(), cfg)
 			if !yes {
@@ -205,7 +205,7 @@ func newReset(c Config) *cobra.Command {
 	}
 	at.addFlag(cmd.Flags())
 	cmd.Flags().BoolVar(&yes, "yes", false, "do it")
-	cmd.Flags().BoolVar(&how.force, "force", false, "do it though the mesh cannot let the peer go, and may stop working without it")
+	cmd.Flags().BoolVar(&how.force, "force", false, "reset even if the peer cannot leave and the cluster may stop working without it")
 	cmd.Flags().BoolVar(&how.keepVolumes, "keep-volumes", false, "leave the pods' volumes on the disk, for when the machine joins again under the same name")
 	cmd.Flags().BoolVar(&how.now, "now", false, "kill the containers that are not evicted, without their grace periods")
 	return cmd
@@ -232,9 +232,9 @@ func describeReset(cfg daemon.Config, around *daemon.Surroundings) string {
 	case around.Gone != nil:
 		return fmt.Sprintf("what is left in %s of the peer %s, which %s", cfg.DataDir, cfg.Name, around.Gone)
 	case len(around.Others) == 0:
-		return fmt.Sprintf("the cluster with all that is in it: %s is its only peer, and no other machine has its data", cfg.Name)
+		return fmt.Sprintf("the cluster and everything in it: %s is its only peer, and no other machine has its data", cfg.Name)
 	}
-	return fmt.Sprintf("%s from the mesh, in which there remain: %s; and all its data in %s", cfg.Name, strings.Join(around.Others, ", "), cfg.DataDir)
+	return fmt.Sprintf("%s from the cluster (remaining peers: %s), and all its data in %s", cfg.Name, strings.Join(around.Others, ", "), cfg.DataDir)
 }
 
 func (c Config) resetPeer(ctx context.Context, cfg daemon.Config, around *daemon.Surroundings, how resetFlags) error {
@@ -242,11 +242,11 @@ func (c Config) resetPeer(ctx context.Context, cfg daemon.Config, around *daemon
 	if around != nil && around.Gone == nil && len(around.Others) > 0 {
 		switch err := c.leaveMesh(ctx, cfg, around, leaveFlags{timeout: leaveWithin, force: how.force, now: how.now}); {
 		case err == nil:
-			state = "has left the mesh and " + state
+			state = "has left the cluster and " + state
 		case !how.force:
 			return refuseReset(around, err)
 		default:
-			state += "; the others have it on record: `skein remove " + cfg.Name + "` there"
+			state += "; the other peers still list it: `skein remove " + cfg.Name + "` there"
 		}
 	}
 	if err := c.dismantlePeer(ctx, cfg, how.now); err != nil {
@@ -271,7 +271,7 @@ func refuseReset(around *daemon.Surroundings, why error) error {
 	if loss := around.LossForGood(); loss != "" {
 		why = fmt.Errorf("%w; without a handover: %s", why, loss)
 	}
-	return fmt.Errorf("nothing was removed: %w", hint.Append(why, "`skein reset --yes --force` removes it all the same"))
+	return fmt.Errorf("nothing was removed: %w", hint.Append(why, "`skein reset --yes --force` removes it anyway"))
 }
 
 // dismantlePeer stops the peer and removes all of it but its files.

@@ -25,7 +25,7 @@ import (
 	"skein.dev/skein/api/status"
 )
 
-const usersUsage = "let that cluster have certificates made for its users; here they may do what is bound to them, and what all authenticated users may"
+const usersUsage = "let that cluster request certificates for its users; here they get the roles bound to them and those of all authenticated users"
 
 // newLink makes the verbs that link this mesh to others.
 func newLink(c Config) *cobra.Command {
@@ -44,9 +44,9 @@ func newLinkToken(c Config) *cobra.Command {
 	var pods, addresses []string
 	ttl, users := lifetime(time.Hour), false
 	cmd := &cobra.Command{
-		Use: "token NAME --pods RANGE", Short: "Make a token with which the cluster NAME links itself to this one", Args: cobra.ExactArgs(1),
-		Long: "token prints a token for one link. The cluster that uses it is called NAME from then on, and this one sends it what is for --pods. " +
-			"It can reach the Services that are exported here, and export its own. Make the token in the cluster whose peers the other one can dial.",
+		Use: "token NAME --pods RANGE", Short: "Create a token that lets the cluster NAME link to this one", Args: cobra.ExactArgs(1),
+		Long: "token prints a token for one link. The cluster that uses it is called NAME from then on, and this cluster routes the --pods ranges to it. " +
+			"It can reach the Services that are exported here, and export its own. Create the token in the cluster whose peers the other one can connect to.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			invitation, err := parseInvitation(pods, addresses)
 			if err != nil {
@@ -64,9 +64,9 @@ func newLinkToken(c Config) *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().StringSliceVar(&pods, "pods", nil, "that cluster's ranges for pods, its --cluster-cidr; they must not be this one's")
-	cmd.Flags().StringSliceVar(&addresses, "address", nil, "IP or IP:PORT at which that cluster reaches a full peer of this one, where their own addresses are behind NAT")
-	cmd.Flags().Var(&ttl, "ttl", "how long the token is good for")
+	cmd.Flags().StringSliceVar(&pods, "pods", nil, "the other cluster's pod CIDRs (its --cluster-cidr); they must not overlap this cluster's")
+	cmd.Flags().StringSliceVar(&addresses, "address", nil, "IP or IP:PORT at which the other cluster reaches a full peer of this one, if the peers are behind NAT")
+	cmd.Flags().Var(&ttl, "ttl", "how long the token is valid")
 	cmd.Flags().BoolVar(&users, "users", false, usersUsage)
 	return cmd
 }
@@ -107,11 +107,11 @@ func newLinkAdd(c Config) *cobra.Command {
 	var users bool
 	var pods []string
 	cmd := &cobra.Command{
-		Use: "add NAME --token-file FILE", Short: "Link this cluster to the one that has made the token, and call that NAME", Args: cobra.ExactArgs(1),
-		Long: "add links two clusters, both ways. Of three or more, link each pair: nothing passes through one to another.",
+		Use: "add NAME --token-file FILE", Short: "Link this cluster to the one that created the token, and call that cluster NAME", Args: cobra.ExactArgs(1),
+		Long: "add links two clusters in both directions. With three or more, link each pair: traffic does not pass through a third cluster.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if token.text == "" && token.file == "" {
-				return hint.Add(errors.New("a token is needed"), "`skein link token` in the other cluster prints one; --token-file names the file it is in")
+				return hint.Add(errors.New("a token is needed"), "create one with `skein link token` in the other cluster, and pass its file with --token-file")
 			}
 			text, err := token.readToken(c.Streams.In)
 			if err != nil {
@@ -128,7 +128,7 @@ func newLinkAdd(c Config) *cobra.Command {
 			return (&output{}).writeResult(c.Streams.Out, links, func(w io.Writer) { printLinks(w, links, time.Now()) })
 		},
 	}
-	cmd.Flags().StringSliceVar(&pods, "pods", []string{defaultPodRange}, "that cluster's ranges for pods, its --cluster-cidr; a token for others is refused")
+	cmd.Flags().StringSliceVar(&pods, "pods", []string{defaultPodRange}, "the other cluster's pod CIDRs (its --cluster-cidr); a token for other ranges is refused")
 	cmd.Flags().StringVar(&token.text, "token", "", "the token itself; --token-file keeps it out of the shell's history")
 	cmd.Flags().StringVar(&token.file, "token-file", "", "file with the token; - is the standard input")
 	cmd.Flags().BoolVar(&users, "users", false, usersUsage)
@@ -138,7 +138,7 @@ func newLinkAdd(c Config) *cobra.Command {
 func newLinkList(c Config) *cobra.Command {
 	var out output
 	cmd := &cobra.Command{
-		Use: "list", Short: "List the linked clusters and how they are", Args: cobra.NoArgs,
+		Use: "list", Short: "List the linked clusters and their state", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := out.checkFormat(); err != nil {
 				return err
@@ -181,18 +181,18 @@ func printLinks(w io.Writer, all status.Links, now time.Time) {
 
 func newLinkRemove(c Config) *cobra.Command {
 	return &cobra.Command{
-		Use: "remove NAME", Short: "End the link to a cluster, or take its token back", Args: cobra.ExactArgs(1),
-		Long: "remove ends this cluster's end of a link at once; say it in the other cluster too. The copies of that cluster's Deployments stay, " +
-			"and take over its share: they may be all that is left of them. So do the certificates of its users, and the roles that are bound to them.",
+		Use: "remove NAME", Short: "Remove the link to a cluster, or revoke its token", Args: cobra.ExactArgs(1),
+		Long: "remove closes this cluster's end of a link immediately; run it in the other cluster too. The copies of that cluster's Deployments stay " +
+			"and take over its share, because they may be the only ones left. The certificates of its users and their role bindings stay too.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r := meshRequest{
 				verb: "DELETE", path: clusterset.Path, query: map[string]string{"name": args[0]},
-				what: "remove link", hint: "`skein link list` shows all", done: "removed the link " + args[0],
+				what: "remove link", hint: "`skein link list` lists the links", done: "removed the link " + args[0],
 			}
 			if err := c.askMesh(cmd.Context(), r, &status.Links{}); err != nil {
 				return err
 			}
-			_, err := fmt.Fprintf(c.Streams.ErrOut, "its Deployments run on here, if it has any:\n  skein get deployments -A -l %s=%s\n", clusterset.OriginLabel, args[0])
+			_, err := fmt.Fprintf(c.Streams.ErrOut, "its Deployments, if any, keep running here:\n  skein get deployments -A -l %s=%s\n", clusterset.OriginLabel, args[0])
 			return err
 		},
 	}
@@ -200,8 +200,8 @@ func newLinkRemove(c Config) *cobra.Command {
 
 func newLinkResume(c Config) *cobra.Command {
 	return &cobra.Command{
-		Use: "resume", Short: "Take up the links of the cluster of whose backup this one was made", Args: cobra.NoArgs,
-		Long: "resume has a restored cluster take the place of the one that was backed up. Be sure that that one is gone: the others cannot tell the two apart. " +
+		Use: "resume", Short: "Resume the links of a cluster that was restored from a backup", Args: cobra.NoArgs,
+		Long: "resume makes a restored cluster take the place of the original. Make sure that the original is gone: linked clusters cannot tell the two apart. " +
 			"Copies of Deployments that are not in the backup are deleted there.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return c.askMesh(cmd.Context(), meshRequest{verb: "POST", path: clusterset.ResumePath, what: "resume links", done: "resumed the links"}, &status.Links{})
@@ -213,7 +213,7 @@ func newLinkResume(c Config) *cobra.Command {
 // A cluster that gives no certificate is left out, with a warning.
 func (c Config) addLinkedContexts(ctx context.Context, to *clientcmdapi.Config, mesh *status.Mesh, user userAccess) error {
 	if mesh.Name == "" {
-		return hint.Add(errors.New("kubeconfig: this cluster is linked to no other"), "`skein link token` begins a link")
+		return hint.Add(errors.New("kubeconfig: this cluster has no links"), "create a link with `skein link token`")
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -242,7 +242,7 @@ func (c Config) addLinkedContexts(ctx context.Context, to *clientcmdapi.Config, 
 		to.Clusters[name] = &clientcmdapi.Cluster{Server: "https://" + access.Address.String(), CertificateAuthorityData: access.CA, TLSServerName: "kubernetes"}
 		to.AuthInfos["link:"+l.Name] = &clientcmdapi.AuthInfo{ClientCertificateData: access.Chain, ClientKeyData: private}
 		to.Contexts[name] = &clientcmdapi.Context{Cluster: name, AuthInfo: "link:" + l.Name}
-		_, _ = fmt.Fprintf(c.Streams.ErrOut, "in %s the user is %q, and may do what its administrator binds to that name\n", l.Name, access.User)
+		_, _ = fmt.Fprintf(c.Streams.ErrOut, "in %s the user is %q, with the roles that its administrator binds to that name\n", l.Name, access.User)
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ func refuseClusterFlags(cmd *cobra.Command) (err error) {
 		if f.Name == "kubeconfig" && cmd.Flags().Lookup("kubeconfig-out") != nil {
 			remedy = "--kubeconfig-out says where the administrator's kubeconfig is written"
 		}
-		err = hint.Add(fmt.Errorf("--%s: `%s` acts on this machine and asks no cluster", f.Name, cmd.CommandPath()), remedy)
+		err = hint.Add(fmt.Errorf("--%s: `%s` acts on this machine and does not contact a cluster", f.Name, cmd.CommandPath()), remedy)
 	})
 	return err
 }

@@ -20,7 +20,7 @@ import (
 
 const searchExamples = `
 
-  # Search the logs that the mesh keeps, those of deleted pods and dead machines too
+  # Search the logs that the cluster keeps, those of deleted pods and dead machines too
   skein logs --search 'timeout "order 17"' -n shop -l app=web --since 2h
 
   # The last lines of some pods; the events of all namespaces
@@ -38,7 +38,7 @@ type logSearch struct {
 // addLogSearch gives kubectl's command logs the flag --search. Without it the command is kubectl's.
 func addLogSearch(c Config, cmd *cobra.Command) {
 	s := &logSearch{flags: pflag.NewFlagSet("search", pflag.ContinueOnError)}
-	s.flags.StringVar(&s.words, "search", "", `Search the logs that the mesh keeps for lines with all of these words, in any case; "a phrase", begin*, *end. Empty: all lines.`)
+	s.flags.StringVar(&s.words, "search", "", `Search the logs that the cluster keeps for lines with all of these words, in any case; "a phrase", begin*, *end. Empty: all lines.`)
 	s.flags.BoolVarP(&s.allNamespaces, "all-namespaces", "A", false, "With --search: in all namespaces that you may read.")
 	s.flags.StringVar(&s.until, "until", "", "With --search: only lines before a date or a time like '2026-12-24 18:00', or older than a duration like 5m or 2d.")
 	s.flags.StringVar(&s.source, "source", string(logsearch.Container), "With --search: container, event, audit or all.")
@@ -74,7 +74,7 @@ func (s *logSearch) checkFlags(cmd *cobra.Command) (err error) {
 		case f.Changed && isOurs && !searches:
 			err = hint.Add(fmt.Errorf("--%s needs --search", f.Name), "--search '' matches all lines")
 		case f.Changed && !isOurs && searches && !slices.Contains(obeyed, f.Name):
-			err = fmt.Errorf("--%s does not go with --search", f.Name)
+			err = fmt.Errorf("--%s cannot be used with --search", f.Name)
 		}
 	})
 	return cmp.Or(err, s.out.checkFormat())
@@ -108,7 +108,7 @@ func (s *logSearch) searchLogs(c Config, cmd *cobra.Command, args []string) erro
 		c.stepPrinter()("no line matches" + where)
 	}
 	if len(result.Missing) > 0 {
-		_, _ = fmt.Fprintf(c.Streams.ErrOut, "warning: no full answer from %s: lines of the last minute, and those without a copy, may be missing\n",
+		_, _ = fmt.Fprintf(c.Streams.ErrOut, "warning: incomplete results from %s: lines from the last minute and unreplicated lines may be missing\n",
 			escapeControls(strings.Join(result.Missing, ", ")))
 	}
 	if tail, _ := cmd.Flags().GetInt64("tail"); result.More && len(result.Lines) > 0 && int64(len(result.Lines)) != tail {
@@ -128,7 +128,7 @@ func (s *logSearch) listParameters(flags *pflag.FlagSet, args []string, now time
 	if kind, name, ok := strings.Cut(args[0], "/"); ok && slices.Contains([]string{"po", "pod", "pods"}, kind) {
 		params["pod"] = name
 	} else if ok {
-		return nil, hint.Add(fmt.Errorf("%s: a search takes the name of a pod", args[0]), "'"+name+"-*' stands for all that begin so; -l selects by labels")
+		return nil, hint.Add(fmt.Errorf("%s: a search takes the name of a pod", args[0]), "'"+name+"-*' matches all pods with that prefix; -l selects by labels")
 	}
 	if len(args) > 4 {
 		return nil, errors.New("usage: skein logs --search WORDS [POD [CONTAINER]]")
@@ -137,7 +137,7 @@ func (s *logSearch) listParameters(flags *pflag.FlagSet, args []string, now time
 		params["source"] = s.source
 	}
 	if ago, _ := flags.GetDuration("since"); ago != 0 && params["since"] != "" {
-		return nil, errors.New("--since does not go with --since-time")
+		return nil, errors.New("--since cannot be used with --since-time")
 	} else if ago != 0 {
 		params["since"] = now.Add(-ago).Format(time.RFC3339Nano)
 	}

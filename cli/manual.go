@@ -18,7 +18,7 @@ import (
 // newManual makes the hidden command that writes the man page and docs/reference.md.
 func newManual(c Config) *cobra.Command {
 	return &cobra.Command{
-		Use: "manual man|markdown", Short: "Print all of the mesh's commands and their flags", Hidden: true,
+		Use: "manual man|markdown", Short: "Print the reference for Skein's own commands and their flags", Hidden: true,
 		Args: cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs), ValidArgs: []string{"man", "markdown"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var page pageWriter = markdownPage{c.Streams.Out}
@@ -86,7 +86,7 @@ func describeFlag(f *pflag.Flag) string {
 	return f.Usage + " (default " + f.DefValue + ")"
 }
 
-const manualIntroduction = "skein runs one peer of a Kubernetes cluster without masters. Beside the commands here it has all of kubectl's. " +
+const manualIntroduction = "skein runs one peer of a Kubernetes cluster without masters. Besides the commands below it has all kubectl commands. " +
 	"The flags of a peer are those of up, join, start and check, and the keys of " + daemon.DefaultConfigFile + "."
 
 type markdownPage struct{ w io.Writer }

@@ -23,9 +23,9 @@ func newMonitoring(c Config) *cobra.Command {
 	const example = "  skein monitoring install-crds               # before a chart with serviceMonitor.enabled"
 	cmd := &cobra.Command{Use: "monitoring", Short: "Set up the built-in monitoring", Example: example}
 	cmd.AddCommand(&cobra.Command{
-		Use: "install-crds", Short: "Define the kinds ServiceMonitor, PodMonitor and PrometheusRule", Args: cobra.NoArgs, Example: example,
-		Long: "install-crds defines the kinds of prometheus-operator that the built-in monitoring carries out: ServiceMonitor, PodMonitor and PrometheusRule. " +
-			"It needs no download, and leaves a definition that exists as it is. The definitions accept any field; those of prometheus-operator can be applied over them later.",
+		Use: "install-crds", Short: "Install the ServiceMonitor, PodMonitor and PrometheusRule CRDs", Args: cobra.NoArgs, Example: example,
+		Long: "install-crds installs the prometheus-operator CRDs that the built-in monitoring supports: ServiceMonitor, PodMonitor and PrometheusRule. " +
+			"It downloads nothing and leaves existing CRDs unchanged. The CRDs accept any field; prometheus-operator's own can be applied over them later.",
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.installMonitoringCRDs(cmd.Context()) },
 	})
 	return cmd

@@ -39,12 +39,12 @@ func loadOwnPeer() (daemon.Config, error) { return (&ownPeerFlags{}).loadPeer() 
 // suggestCluster returns the hint for a user who has named no cluster.
 func suggestCluster() string {
 	if _, err := loadOwnPeer(); err == nil {
-		return "`skein start` starts this machine's peer and writes its kubeconfig anew"
+		return "`skein start` starts this machine's peer and rewrites its kubeconfig"
 	}
 	if labRuns() {
-		return "a lab runs: export KUBECONFIG=$(skein lab kubeconfig)"
+		return "a lab is running: export KUBECONFIG=$(skein lab kubeconfig)"
 	}
-	return "`skein up` makes one, `skein join` makes this machine a peer of one"
+	return "`skein up` creates a cluster, `skein join` joins one"
 }
 
 // labRuns says that the lab in the usual place has a peer that runs.

@@ -37,7 +37,7 @@ type peerFlags struct {
 func (p *peerFlags) addFlags(fs *pflag.FlagSet) {
 	p.config = daemon.DefaultConfig()
 	p.config.AddFlags(fs)
-	fs.StringVar(&p.file, "config", findConfigFile(), "YAML file whose keys are these flags, read if it is there")
+	fs.StringVar(&p.file, "config", findConfigFile(), "YAML file whose keys are these flags, read if it exists")
 	fs.BoolVar(&p.detach, "detach", false, "return when the peer is Ready; otherwise stay in the foreground")
 }
 
@@ -96,18 +96,18 @@ func newUp(c Config) *cobra.Command {
 	var p peerFlags
 	cmd := &cobra.Command{
 		Use:   "up",
-		Short: "Make a new cluster whose first peer is this machine",
+		Short: "Create a new cluster with this machine as its first peer",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cmd.Flags().Changed(peerFlag) { // a configuration file may name peers: it can be that of all machines
 				at := cmd.Flags().Lookup(peerFlag).Value
-				return hint.Add(fmt.Errorf("--%s %s: `skein up` makes a new cluster, in which there are no others yet", peerFlag, at),
+				return hint.Add(fmt.Errorf("--%s %s: `skein up` creates a new cluster, which has no other peers yet", peerFlag, at),
 					fmt.Sprintf("`skein join %s` makes this machine a peer of the cluster there", at))
 			}
 			err := p.completeConfig(cmd.Context(), cmd.Flags())
 			if server := cmd.Flags().Lookup("server"); server != nil && server.Changed { // kubectl's flag, and k3s's key for joining
 				return hint.Add(fmt.Errorf("%s names a server, but `skein up` would make a new, separate cluster", p.file),
-					"`skein join ADDRESS --token-file FILE` joins a Skein cluster; for a new one, take the key out")
+					"`skein join ADDRESS --token-file FILE` joins a Skein cluster; to create a new one, remove the key")
 			}
 			if err != nil {
 				return err
@@ -133,15 +133,15 @@ func newJoin(c Config) *cobra.Command {
 	var given joinToken
 	cmd := &cobra.Command{
 		Use:   "join ADDRESS --token-file FILE",
-		Short: "Make this machine a peer of the mesh that a peer at ADDRESS belongs to",
-		Long: "join makes this machine a full peer: it gets a copy of the cluster's state and all its keys. With a token that was made " +
-			"with --worker it becomes a worker, which runs pods and gets neither; so it does in a mesh that has enough full peers (skein setting list). " +
-			"The token comes from `skein token create` on a peer of the mesh. A join that was cut off can be repeated with the same token.",
+		Short: "Add this machine to the cluster of the peer at ADDRESS",
+		Long: "join makes this machine a full peer: it gets a copy of the cluster's state and all its keys. It becomes a worker, which runs pods and gets neither, " +
+			"if the token was created with --worker or the cluster has enough full peers (skein setting list). " +
+			"The token comes from `skein token create` on a peer. An interrupted join can be repeated with the same token.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, name := range daemon.FirstPeerOnly() {
 				if cmd.Flags().Changed(name) {
-					return hint.Add(fmt.Errorf("--%s: the mesh has one already, which its first peer was given", name), "leave it out: the new peer is told")
+					return hint.Add(fmt.Errorf("--%s: the cluster already has one, set on its first peer", name), "leave it out: the new peer gets it from the cluster")
 				}
 			}
 			if err := p.completeConfig(cmd.Context(), cmd.Flags()); err != nil {
@@ -200,7 +200,7 @@ func findConfigFile() string { return cmp.Or(os.Getenv(lab.ConfigEnv), daemon.De
 func explainNoPeer(dataDir string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return hint.Add(fmt.Errorf("data directory %s: it holds no peer", dataDir), "`skein up` makes a cluster, `skein join` joins one")
+		return hint.Add(fmt.Errorf("data directory %s: it holds no peer", dataDir), "`skein up` creates a cluster, `skein join` joins one")
 	case errors.Is(err, fs.ErrPermission):
 		return hint.Add(err, "run it with sudo")
 	}
@@ -229,9 +229,9 @@ func newStart(c Config) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "start",
 		Short: "Start this machine's peer again",
-		Long: "start starts the peer with the settings that it was made with. Those that are named here change, and are " +
-			"kept for later starts. The machine may have another address than before, and so may all others: on one local " +
-			"network peers find each other again. Where broadcasts do not get through, --peer names one that can be reached.",
+		Long: "start starts the peer with its saved settings. Flags given here change those settings and are " +
+			"saved for later starts. The addresses of this machine and of all others may have changed: on the same local " +
+			"network peers find each other again. If broadcasts are blocked, use --peer to name a reachable peer.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			given := listSettings(cmd.Flags()) // before those that are kept are read
@@ -283,7 +283,7 @@ func newDaemon(c Config) *cobra.Command {
 	var at ownPeerFlags
 	cmd := &cobra.Command{
 		Use:    "daemon",
-		Short:  "Run the peer's daemon itself (the guard does this)",
+		Short:  "Run the peer's daemon (run by the guard)",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -304,7 +304,7 @@ func newStandby(c Config) *cobra.Command {
 	var at ownPeerFlags
 	cmd := &cobra.Command{
 		Use:    "standby",
-		Short:  "Answer for the cluster's names while the daemon is away (the guard does this)",
+		Short:  "Serve cluster DNS while the daemon is down (run by the guard)",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE:   func(cmd *cobra.Command, _ []string) error { return c.Standby(cmd.Context(), at.findDataDir()) },

@@ -89,7 +89,7 @@ func (c Config) followMeter(ctx context.Context, what string, m *meter, work fun
 	cancel()
 	watch.Wait()
 	if err != nil && stalled != nil {
-		return hint.Add(fmt.Errorf("%s: %w", what, stalled), "it may have been done in part; `skein status` tells what is wrong")
+		return hint.Add(fmt.Errorf("%s: %w", what, stalled), "it may have partly completed; `skein status` shows what is wrong")
 	}
 	return err
 }

@@ -16,19 +16,19 @@ import (
 func newPromote(c Config) *cobra.Command {
 	return newClassChange(c, false, &cobra.Command{
 		Use:   "promote --token-file FILE",
-		Short: "Make this machine, a worker, a full peer; its pods run on",
+		Short: "Turn this worker into a full peer; its pods keep running",
 		Long: "promote gives a worker the cluster's state and all its keys. It keeps its name, its Node and its pods. " +
-			"The token is one for full peers, from `skein token create` on one of them.",
+			"It needs a token for full peers, from `skein token create` on one of them.",
 	}, "%s is a full peer now: it has the cluster's state and all its keys")
 }
 
 func newDemote(c Config) *cobra.Command {
 	return newClassChange(c, true, &cobra.Command{
 		Use:   "demote --token-file FILE",
-		Short: "Make this machine, a full peer, a worker; its pods run on",
-		Long: "demote hands over what the peer does for the mesh, and deletes the cluster's state and keys from this machine. " +
-			"It keeps its name, its Node and its pods. The token is one for workers, from `skein token create --worker`.",
-	}, "%s is a worker now: the cluster's state and keys are deleted here. Who has copied them before can use them until `skein ca rotate --now`")
+		Short: "Turn this full peer into a worker; its pods keep running",
+		Long: "demote hands over the peer's roles in the cluster, and deletes the cluster's state and keys from this machine. " +
+			"It keeps its name, its Node and its pods. It needs a worker token, from `skein token create --worker`.",
+	}, "%s is a worker now: the cluster's state and keys are deleted here. Any earlier copy of them stays usable until `skein ca rotate --now`")
 }
 
 // newClassChange completes the command that makes a worker a full peer, or the other way round.
@@ -66,12 +66,12 @@ func (c Config) changeClass(ctx context.Context, cfg daemon.Config, token string
 	if err != nil {
 		return err
 	}
-	say(fmt.Sprintf("%s stops for a moment; its containers run on", cfg.Name))
+	say(fmt.Sprintf("%s stops for a moment; its containers keep running", cfg.Name))
 	if err = c.stopPeer(ctx, cfg, false); err == nil {
 		err = change.Run(ctx, time.Now())
 	}
 	if err = errors.Join(err, change.Close()); err != nil {
-		err = fmt.Errorf("%s stays what it was: %w", cfg.Name, err)
+		err = fmt.Errorf("%s is unchanged: %w", cfg.Name, err)
 	}
 	return errors.Join(err, c.startAgain(context.WithoutCancel(ctx), cfg.DataDir))
 }

@@ -19,10 +19,10 @@ func newRecover(c Config) *cobra.Command {
 	var join string
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Go on from this peer after most voters are lost for good",
-		Long: "recover makes this machine's peer the only voter of the mesh, with all that its copy holds. It is for a mesh that " +
-			"has lost its quorum for good: as long as enough voters answer or can be started, it refuses. Containers run on. " +
-			"Other peers that live, or come back later, find that out and join by themselves.",
+		Short: "Recover the cluster from this peer after a permanent loss of quorum",
+		Long: "recover makes this machine's peer the only voter, with the data in its copy of the store. Use it when the cluster " +
+			"has permanently lost its quorum: it refuses as long as enough voters respond or can be started. Containers keep running. " +
+			"Other peers that are running, or come back later, detect the recovery and rejoin automatically.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := at.loadPeer()
@@ -43,13 +43,13 @@ func newRecover(c Config) *cobra.Command {
 		},
 	}
 	at.addFlag(cmd.Flags())
-	cmd.Flags().StringVar(&join, "join", "", "where the mesh was recovered twice: give up this peer's cluster, and join that of the named peer")
+	cmd.Flags().StringVar(&join, "join", "", "if the cluster was recovered twice: abandon this peer's cluster and join that of the named peer")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do it")
 	return cmd
 }
 
 func (c Config) recoverMesh(ctx context.Context, cfg daemon.Config, plan *daemon.Recovery) error {
-	c.stepPrinter()("stopping " + cfg.Name + "; its containers run on")
+	c.stepPrinter()("stopping " + cfg.Name + "; its containers keep running")
 	if err := c.stopPeer(ctx, cfg, false); err != nil {
 		return err
 	}
@@ -60,12 +60,12 @@ func (c Config) recoverMesh(ctx context.Context, cfg daemon.Config, plan *daemon
 	if err := l.run(ctx); err != nil {
 		return err
 	}
-	line := "the mesh goes on from " + cfg.Name
+	line := "the cluster continues from " + cfg.Name
 	if len(plan.Others) > 0 {
-		line += "; joining it again by themselves: " + strings.Join(plan.Others, ", ")
+		line += "; rejoining automatically: " + strings.Join(plan.Others, ", ")
 	}
 	if len(plan.Lost) > 0 {
-		line += "; `skein remove NAME` takes out who is lost for good: " + strings.Join(plan.Lost, ", ")
+		line += "; use `skein remove NAME` for those that are permanently lost: " + strings.Join(plan.Lost, ", ")
 	}
 	c.stepPrinter()(line)
 	return nil
@@ -79,14 +79,14 @@ func (c Config) joinSibling(ctx context.Context, cfg daemon.Config, name string,
 	}
 	if !yes {
 		return hint.Add(fmt.Errorf("nothing was changed. With --yes %s joins the cluster of %s, and keeps its volumes; "+
-			"what was written only to its present cluster is lost, and pods that the other does not know end", cfg.Name, name), "add --yes to do it")
+			"data written only to its current cluster is lost, and pods unknown to the other cluster are stopped", cfg.Name, name), "add --yes to do it")
 	}
-	c.stepPrinter()("stopping " + cfg.Name + "; its containers run on")
+	c.stepPrinter()("stopping " + cfg.Name + "; its containers keep running")
 	if err := c.stopPeer(ctx, cfg, false); err != nil {
 		return err
 	}
 	if err := sibling.Join(ctx); err != nil {
-		return hint.Append(err, "nothing is lost: say it again, or say `skein start --detach`, after which `skein status` shows whether there are still two clusters")
+		return hint.Append(err, "nothing is lost: try again, or run `skein start --detach` and check with `skein status` whether there are still two clusters")
 	}
 	l := &launch{Config: c, peer: cfg, detach: true}
 	if err := l.run(ctx); err != nil {

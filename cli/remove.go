@@ -13,9 +13,9 @@ func newRemove(c Config) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "remove NAME",
 		Aliases: []string{"rm"},
-		Short:   "Take a machine out of the mesh that is lost for good",
-		Long: "remove takes a peer out that cannot say `skein leave` any more: its vote, its Node and its pods go, then its record. " +
-			"Until then a lost machine keeps its vote, and one more loss may stop the mesh. A witness is taken out this way, too.",
+		Short:   "Remove a permanently lost machine from the cluster",
+		Long: "remove deletes a peer that can no longer run `skein leave`: its vote, its Node and its pods, then its record. " +
+			"Until then a lost machine keeps its vote, and one more loss may stop the cluster. It also removes a witness.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cfg, err := c.clientConfig()
@@ -30,6 +30,6 @@ func newRemove(c Config) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "remove it though it lives")
+	cmd.Flags().BoolVar(&force, "force", false, "remove the peer even if it is running")
 	return cmd
 }

@@ -105,7 +105,7 @@ func newRoot(c Config) (*cobra.Command, func(*cobra.Command) bool) {
 	c.target = t
 	root.Use = "skein"
 	root.Short = "skein is a Kubernetes cluster without masters"
-	root.Long = "skein runs one peer of a Kubernetes cluster without masters, and speaks to any such cluster as kubectl does."
+	root.Long = "skein runs one peer of a Kubernetes cluster without masters, and includes all kubectl commands.\n\n" + startHere
 	for _, theirs := range root.Commands() {
 		if theirs.Name() == "version" {
 			root.RemoveCommand(theirs)
@@ -131,13 +131,12 @@ func newRoot(c Config) (*cobra.Command, func(*cobra.Command) bool) {
 		logs.InitLogs()
 		return prepare(cmd, args)
 	}
-	groups := templates.CommandGroups{{Message: "Mesh Commands:", Commands: mesh}}
-	kubectlGroup := templates.CommandGroup{Message: "kubectl's Commands:", Commands: root.Commands()}
-	groups.Add(root)
+	kubectlGroup := templates.CommandGroup{Message: "kubectl Commands:", Commands: root.Commands()}
+	root.AddCommand(mesh...)
 	for _, cmd := range mesh {
 		configureCommand(cmd)
 	}
-	templates.ActsAsRootCommand(root, []string{"options", "help"}, append(groups, kubectlGroup)...)
+	templates.ActsAsRootCommand(root, []string{"options", "help"}, append(groupCommands(mesh), kubectlGroup)...)
 	isOurs[refuseUnknownTopics(root)] = true
 	theirs := root.FlagErrorFunc()
 	checkUsage(root)
@@ -149,7 +148,7 @@ func newRoot(c Config) (*cobra.Command, func(*cobra.Command) bool) {
 		return theirs(cmd, err)
 	})
 	root.Version = c.Version
-	root.Flags().Bool("version", false, "Print the version of this program")
+	root.Flags().Bool("version", false, "Print the version of this binary")
 	root.SetVersionTemplate(versionLine(c) + "\n")
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetOut(c.Streams.Out)

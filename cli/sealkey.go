@@ -13,16 +13,16 @@ import (
 // newSealKey makes the verbs for the keys that encrypt Secrets in the store.
 func newSealKey(c Config) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "sealing-key", Short: "List and replace the keys that secrets are sealed with in the store",
-		Long: "Secrets are sealed in the store by a key of the mesh. rotate makes a new one and seals all secrets anew with it; " +
-			"they are readable all the time, on every peer. New keys are in the store, sealed by the keyring's, which every " +
-			"full peer has in its data directory: whoever has copied that opens the new ones too. " +
-			"What --encryption-provider-config names is not touched.",
+		Use: "sealing-key", Short: "List and rotate the keys that encrypt Secrets in the store",
+		Long: "Secrets are sealed (encrypted) in the store with a cluster key. rotate creates a new key and re-encrypts all Secrets with it; " +
+			"they stay readable on every peer throughout. New keys are kept in the store, encrypted with the keyring's key, which every " +
+			"full peer has in its data directory: anyone with a copy of that key can also decrypt the new ones. " +
+			"Resources covered by --encryption-provider-config are not affected.",
 	}
 	cmd.AddCommand(
-		c.newSealKeyVerb("list", "List the keys, the one that seals first, and how much each has sealed", "GET", ""),
-		c.newSealKeyVerb("rotate", "Make a new key and seal everything anew with it", "POST", "sealed all secrets anew with a new key"),
-		c.newSealKeyVerb("rewrite", "Seal anew what is not under the first key, after a rotation that was cut off", "PUT", "sealed all secrets with the first key"),
+		c.newSealKeyVerb("list", "List the keys, starting with the active one, and how much each has encrypted", "GET", ""),
+		c.newSealKeyVerb("rotate", "Create a new key and re-encrypt everything with it", "POST", "sealed all secrets with a new key"),
+		c.newSealKeyVerb("rewrite", "Finish an interrupted rotation: re-encrypt whatever still uses an old key", "PUT", "sealed all secrets with the first key"),
 	)
 	return cmd
 }
@@ -38,7 +38,7 @@ func (c Config) newSealKeyVerb(use, short, verb, done string) *cobra.Command {
 		var list sealkey.List
 		if err := c.askMesh(cmd.Context(), meshRequest{
 			verb: verb, path: sealkey.Path, done: done,
-			what: "sealing keys", hint: "`skein sealing-key list` shows how far it is, `rewrite` goes on",
+			what: "sealing keys", hint: "`skein sealing-key list` shows the progress, `rewrite` continues",
 		}, &list); err != nil {
 			return err
 		}

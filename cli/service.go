@@ -39,7 +39,7 @@ func newService(c Config) *cobra.Command {
 	p := peerFlags{ignoresFileVIP: true}
 	var onlyAsk, halt bool
 	cmd := &cobra.Command{
-		Use: "service", Short: "Start this machine's peer unless it runs, and stand for it (systemd does this)", Hidden: true, Args: cobra.NoArgs,
+		Use: "service", Short: "Start this machine's peer if needed, and represent it as a service (run by systemd)", Hidden: true, Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if onlyAsk {
 				if _, err := (&ownPeerFlags{}).loadPeer(); err != nil {
@@ -51,7 +51,7 @@ func newService(c Config) *cobra.Command {
 				return err
 			}
 			if hasLeft(p.config.DataDir) {
-				c.stepPrinter()("this machine is no peer: `skein up` makes a cluster, `skein join` joins one")
+				c.stepPrinter()("this machine is not a peer: `skein up` creates a cluster, `skein join` joins one")
 				return guard.NotifySystemd("READY=1")
 			}
 			peer, err := daemon.FindPeer(p.config.DataDir)
@@ -72,7 +72,7 @@ func newService(c Config) *cobra.Command {
 		},
 	}
 	p.addFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&onlyAsk, "is-peer", false, "do nothing, but fail unless the machine has a peer (the packages ask before they go)")
+	cmd.Flags().BoolVar(&onlyAsk, "is-peer", false, "only check that the machine has a peer, and fail otherwise (used before a package is removed)")
 	cmd.Flags().BoolVar(&halt, "shutdown", false, "stop the pods with their grace periods, then the peer (for init systems other than systemd, when the machine shuts down)")
 	return cmd
 }
@@ -118,14 +118,14 @@ func becomeFollower(stateDir string) error {
 	}
 	fd, err := unix.MemfdCreate(programs.Guard, unix.MFD_CLOEXEC) // /run may be noexec, and the disk full
 	if err != nil {
-		return fmt.Errorf("load the guard's program: %w", err)
+		return fmt.Errorf("load the guard binary: %w", err)
 	}
 	file := os.NewFile(uintptr(fd), programs.Guard)
 	defer file.Close()
 	if _, err := file.Write(program); err != nil {
-		return fmt.Errorf("load the guard's program: %w", err)
+		return fmt.Errorf("load the guard binary: %w", err)
 	}
-	return fmt.Errorf("execute the guard's program: %w", unix.Exec(fmt.Sprintf("/proc/self/fd/%d", fd), []string{"skein-service", guard.FollowArg, stateDir}, os.Environ()))
+	return fmt.Errorf("execute the guard binary: %w", unix.Exec(fmt.Sprintf("/proc/self/fd/%d", fd), []string{"skein-service", guard.FollowArg, stateDir}, os.Environ()))
 }
 
 // isMachinesOwn reports whether the peer is the one that the machine's configuration, and so the unit, is about.

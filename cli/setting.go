@@ -48,7 +48,7 @@ func newSettingChange(c Config) *cobra.Command {
 			var list setting.List
 			return c.askMesh(cmd.Context(), meshRequest{
 				verb: "PUT", path: setting.Path, query: map[string]string{"name": args[0], "value": args[1]},
-				what: "change setting", hint: "`skein setting list` shows all", done: "set " + args[0] + " to " + args[1],
+				what: "change setting", hint: "`skein setting list` lists the settings", done: "set " + args[0] + " to " + args[1],
 			}, &list)
 		},
 	}

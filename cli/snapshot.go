@@ -23,7 +23,7 @@ import (
 )
 
 func newSnapshot(c Config) *cobra.Command {
-	cmd := &cobra.Command{Use: "snapshot", Short: "Back the cluster up, and bring objects or all of it back"}
+	cmd := &cobra.Command{Use: "snapshot", Short: "Back up the cluster, and restore it or single objects"}
 	cmd.AddCommand(newSnapshotKey(c), newSnapshotSave(c), newSnapshotSchedule(c), newSnapshotList(c), newSnapshotShow(c),
 		newSnapshotDiff(c), newSnapshotUndo(c), onMachine(newSnapshotRestore(c)))
 	return cmd
@@ -33,7 +33,7 @@ func newSnapshot(c Config) *cobra.Command {
 type snapshotKey struct{ file, recipient, endpoint string }
 
 func (k *snapshotKey) addFlag(fs *pflag.FlagSet) {
-	fs.StringVar(&k.file, "key-file", "", "file with the key that 'skein snapshot key' has made")
+	fs.StringVar(&k.file, "key-file", "", "file with the key from 'skein snapshot key'")
 }
 
 // addReadFlags adds the flags of commands that read backups.
@@ -43,13 +43,13 @@ func (k *snapshotKey) addReadFlags(fs *pflag.FlagSet) {
 }
 
 func addEndpointFlag(fs *pflag.FlagSet, endpoint *string) {
-	fs.StringVar(endpoint, "endpoint", "", "URL of the store of s3://BUCKET/PREFIX, if it is not Amazon's")
+	fs.StringVar(endpoint, "endpoint", "", "URL of the S3 service for s3://BUCKET/PREFIX, if it is not Amazon's")
 }
 
 // readIdentities returns the keys in the file, which open what was sealed for them.
 func (k *snapshotKey) readIdentities() ([]age.Identity, error) {
 	if k.file == "" {
-		return nil, hint.Add(errors.New("--key-file: a backup is opened with the key that it was sealed for"), "`skein snapshot key` has made it")
+		return nil, hint.Add(errors.New("--key-file: a backup can only be opened with the key that it was encrypted for"), "use the key that `skein snapshot key` created")
 	}
 	text, err := userfile.Read(k.file)
 	if err != nil {
@@ -61,7 +61,7 @@ func (k *snapshotKey) readIdentities() ([]age.Identity, error) {
 	}
 	ids, err := age.ParseIdentities(strings.NewReader(trimmed.String()))
 	if err != nil {
-		return nil, hint.Add(fmt.Errorf("read key from %s: %w", k.file, err), "it needs the line AGE-SECRET-KEY-1... that `skein snapshot key` printed; a new key opens no earlier backup")
+		return nil, hint.Add(fmt.Errorf("read key from %s: %w", k.file, err), "the file needs the line AGE-SECRET-KEY-1... that `skein snapshot key` printed; a new key cannot open earlier backups")
 	}
 	return ids, nil
 }
@@ -71,13 +71,13 @@ func (k *snapshotKey) findRecipient() (age.Recipient, error) {
 	if k.recipient != "" {
 		r, err := age.ParseX25519Recipient(k.recipient)
 		if err != nil {
-			return nil, hint.Add(fmt.Errorf("--recipient: %w", err), "it is the line `# public key:` of the key's file, from age1 on")
+			return nil, hint.Add(fmt.Errorf("--recipient: %w", err), "use the value that starts with age1 on the line `# public key:` of the key file")
 		}
 		return r, nil
 	}
 	if k.file == "" {
-		return nil, hint.Add(errors.New("a backup holds all keys of the cluster, and is sealed: say for which key, by --recipient or --key-file"),
-			"`(umask 077; skein snapshot key > backup.key)` makes one; keep it where the backups are not")
+		return nil, hint.Add(errors.New("a backup contains all keys of the cluster and must be encrypted: specify a key with --recipient or --key-file"),
+			"`(umask 077; skein snapshot key > backup.key)` creates one; store it separately from the backups")
 	}
 	ids, err := k.readIdentities()
 	if err != nil {
@@ -88,15 +88,15 @@ func (k *snapshotKey) findRecipient() (age.Recipient, error) {
 			return x.Recipient(), nil
 		}
 	}
-	return nil, fmt.Errorf("%s holds no key that `skein snapshot key` has made", k.file)
+	return nil, fmt.Errorf("%s contains no key from `skein snapshot key`", k.file)
 }
 
 func newSnapshotKey(c Config) *cobra.Command {
 	return &cobra.Command{
 		Use:   "key",
-		Short: "Make a key for backups and print it",
-		Long: "key makes a key that opens the backups sealed for it, and prints it with its public part. " +
-			"The public part is enough to make backups. Without the key they are worthless: keep it elsewhere.",
+		Short: "Create a backup key and print it",
+		Long: "key creates a key for encrypting and decrypting backups, and prints it with its public key. " +
+			"The public key is enough to make backups. They cannot be restored without the private key: store it separately.",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			id, err := age.GenerateX25519Identity()
@@ -114,8 +114,8 @@ func newSnapshotSave(c Config) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "save FILE",
 		Short: "Write a backup of the cluster as it is now",
-		Long: "save writes all objects and keys of the cluster to a file, sealed for a key; - is the standard output. The cluster " +
-			"works on meanwhile. The data in volumes are not in it, nor are images. It replaces an older backup, and no other file.",
+		Long: "save writes all objects and keys of the cluster to an encrypted file; - is standard output. The cluster " +
+			"keeps working meanwhile. Volume data and images are not included. It overwrites an older backup, but no other file.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			to, err := key.findRecipient()
@@ -140,7 +140,7 @@ func newSnapshotSave(c Config) *cobra.Command {
 		},
 	}
 	key.addFlag(cmd.Flags())
-	cmd.Flags().StringVar(&key.recipient, "recipient", "", "public key for which the backup is sealed, instead of --key-file")
+	cmd.Flags().StringVar(&key.recipient, "recipient", "", "public key to encrypt the backup for, instead of --key-file")
 	return cmd
 }
 
@@ -171,7 +171,7 @@ func (c Config) openBackup(ctx context.Context, path string, key *snapshotKey) (
 	}
 	unsealed, err := backup.Unseal(in, ids...)
 	if errors.Is(err, backup.ErrOtherKey) {
-		return nil, nil, fmt.Errorf("%s was sealed for another key than that in %s", path, key.file)
+		return nil, nil, fmt.Errorf("%s was encrypted for a different key than the one in %s", path, key.file)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the backup %s: %w", path, err)
@@ -225,7 +225,7 @@ func newSnapshotShow(c Config) *cobra.Command {
 	var out output
 	cmd := &cobra.Command{
 		Use:   "show FILE",
-		Short: "Tell what is in a backup, and whether it is whole",
+		Short: "Show what a backup contains, and verify it",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := out.checkFormat(); err != nil {

@@ -19,8 +19,8 @@ func newSnapshotDiff(c Config) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "diff BACKUP [BACKUP]",
 		Short: "Show which objects were created, changed and deleted since a backup",
-		Long: "diff compares a backup with the cluster as it is now, or with a later backup. It leaves out events, leases, what the API server " +
-			"sets by itself and the status. The values of Secrets are never shown. `skein diff` is kubectl's, and compares with files.",
+		Long: "diff compares a backup with the live cluster, or with a later backup. It ignores events, leases, fields that the API server " +
+			"sets, and status. The values of Secrets are never shown. To compare with files, use kubectl's `skein diff`.",
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := out.checkFormat(); err != nil {
@@ -47,7 +47,7 @@ func newSnapshotDiff(c Config) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringSliceVar(&which.Kinds, "kind", nil, "compare only these kinds, such as deploy,secret")
-	cmd.Flags().BoolVar(&which.AllFields, "all-fields", false, "show changes of the status, too, and of what the API server sets by itself")
+	cmd.Flags().BoolVar(&which.AllFields, "all-fields", false, "also show changes to status and to fields that the API server sets")
 	key.addReadFlags(cmd.Flags())
 	out.addFlag(cmd.Flags())
 	return cmd

@@ -25,9 +25,9 @@ func newSnapshotList(c Config) *cobra.Command {
 	var at backup.Target
 	cmd := &cobra.Command{
 		Use:   "list [DIRECTORY | s3://BUCKET/PREFIX]",
-		Short: "List the backups that the mesh has made",
-		Long: "list shows the backups that the mesh's schedule has made, those in directories as they were after each peer's last one; or " +
-			"those in a directory of this machine, or in a bucket, which it reads by itself. No key is needed: what it shows is in their names.",
+		Short: "List the backups that the cluster has made",
+		Long: "list shows the scheduled backups; for directories, as of each peer's last backup. With an argument it lists " +
+			"the backups in a local directory or a bucket directly. No key is needed: all it shows comes from the file names.",
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := out.checkFormat(); err != nil {

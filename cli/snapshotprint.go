@@ -86,7 +86,7 @@ func printSteps(w io.Writer, steps []*undo.Step) {
 		printNotes(w, s.Notes)
 	}
 	if asBefore > 0 {
-		printEscaped(w, "%d are as they were", asBefore)
+		printEscaped(w, "%d are unchanged", asBefore)
 	}
 	for _, why := range slices.Sorted(maps.Keys(skipped)) {
 		printEscaped(w, "%d left out: %s", skipped[why], why)

@@ -38,7 +38,7 @@ func checkReplaceable(path string, key *snapshotKey) error {
 	}
 	defer f.Close()
 	if !isBackup(bufio.NewReader(f), key) {
-		return fmt.Errorf("%s is no backup: it is not replaced", path)
+		return fmt.Errorf("%s is not a backup: it is not replaced", path)
 	}
 	return nil
 }

@@ -20,10 +20,10 @@ func newSnapshotRestore(c Config) *cobra.Command {
 	var key snapshotKey
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Make a new cluster of a backup, with this machine as its first peer",
+		Short: "Restore a cluster from a backup, with this machine as its first peer",
 		Long: "restore makes this machine the first peer of a cluster with all objects and keys of a backup: kubeconfigs and tokens " +
-			"go on to work. Other machines join it with `skein join`, those of the old cluster after `skein reset`. " +
-			"Pods that ran on the old machines start anew; the data in their volumes are not in a backup.",
+			"remain valid. Other machines join it with `skein join`, those of the old cluster after `skein reset`. " +
+			"Pods that ran on the old machines start again; a backup does not include the data in their volumes.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			named := cmd.Flags().Changed("cloud-provider")
@@ -32,7 +32,7 @@ func newSnapshotRestore(c Config) *cobra.Command {
 			}
 			if p.config.Cloud.Name != "" && !named {
 				return hint.Add(fmt.Errorf("%s: with its cloud-provider the restored cluster takes over the routes and load balancers of the one in the backup", p.file),
-					"if that one is gone, name --cloud-provider on the command line, too; for a trial take it out of the file")
+					"if the original cluster is gone, also pass --cloud-provider on the command line; for a test restore, remove it from the file")
 			}
 			return c.restoreCluster(cmd.Context(), &p, args[0], &key)
 		},

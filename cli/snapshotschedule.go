@@ -39,12 +39,12 @@ func newSnapshotSchedule(c Config) *cobra.Command {
 	var f scheduleFlags
 	cmd := &cobra.Command{
 		Use:   "schedule",
-		Short: "Have the mesh make backups by itself, or show how it goes",
-		Long: "schedule has the mesh make backups regularly, sealed for your public key, and delete old ones once a newer one is there " +
-			"and whole. Without flags it shows the schedule and its last backups. In a directory each peer keeps backups of its own, " +
-			"so that the death of no machine takes them all; a directory that all share gets one. It must exist on every peer. " +
-			"For a bucket the mesh takes the credentials that Amazon's tools would use here, from AWS_ACCESS_KEY_ID and " +
-			"AWS_SECRET_ACCESS_KEY or ~/.aws/credentials, and keeps them sealed.",
+		Short: "Schedule automatic backups, or show their status",
+		Long: "schedule makes the cluster back itself up regularly, encrypted for your public key, and delete old backups once a newer one is " +
+			"complete. Without flags it shows the schedule and the latest backups. With a directory each peer keeps its own backups, " +
+			"so that losing one machine does not lose them all; a shared directory gets one copy. The directory must exist on every peer. " +
+			"For a bucket the cluster takes the credentials that the AWS tools would use here, from AWS_ACCESS_KEY_ID and " +
+			"AWS_SECRET_ACCESS_KEY or ~/.aws/credentials, and stores them encrypted.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := f.out.checkFormat(); err != nil {
@@ -55,7 +55,7 @@ func newSnapshotSchedule(c Config) *cobra.Command {
 				change = change || cmd.Flags().Changed(name)
 			}
 			if change && f.off {
-				return errors.New("--off goes with no other flag")
+				return errors.New("--off cannot be used with other flags")
 			}
 			return c.applySchedule(cmd.Context(), &f, change)
 		},
@@ -65,10 +65,10 @@ func newSnapshotSchedule(c Config) *cobra.Command {
 	addEndpointFlag(fs, &f.to.Endpoint)
 	fs.Var(&f.every, "every", "time between two backups, such as 6h or 1d")
 	fs.StringVar(&f.cron, "cron", "", `or when they are made, as a cron expression in UTC, such as "30 3 * * *"`)
-	fs.IntVar(&f.keep, "keep", 0, "how many are kept (default 7)")
+	fs.IntVar(&f.keep, "keep", 0, "number of backups to keep (default 7)")
 	f.key.addFlag(fs)
-	fs.StringVar(&f.key.recipient, "recipient", "", "public key for which backups are sealed, instead of --key-file")
-	fs.BoolVar(&f.off, "off", false, "make no more; those that there are stay")
+	fs.StringVar(&f.key.recipient, "recipient", "", "public key to encrypt backups for, instead of --key-file")
+	fs.BoolVar(&f.off, "off", false, "stop making backups; existing ones are kept")
 	f.out.addFlag(fs)
 	return cmd
 }
@@ -92,7 +92,7 @@ func (c Config) applySchedule(ctx context.Context, f *scheduleFlags, change bool
 		if err != nil {
 			return fmt.Errorf("encode the schedule: %w", err)
 		}
-		r.verb, r.body, r.done = "PUT", bytes.NewReader(raw), "the mesh makes backups"
+		r.verb, r.body, r.done = "PUT", bytes.NewReader(raw), "the cluster makes backups"
 	}
 	if r.body != nil || f.off {
 		st = backup.State{}
@@ -109,7 +109,7 @@ func (c Config) applySchedule(ctx context.Context, f *scheduleFlags, change bool
 		return nil
 	}
 	if st.Schedule == nil && f.out.format == "" {
-		_, err := fmt.Fprintln(c.Streams.ErrOut, c.spellCommands("the mesh makes no backups by itself; `skein snapshot schedule --help` says how it does"))
+		_, err := fmt.Fprintln(c.Streams.ErrOut, c.spellCommands("no backups are scheduled; see `skein snapshot schedule --help`"))
 		return err
 	}
 	if err := f.out.writeResult(c.Streams.Out, st, func(w io.Writer) { printSchedule(w, st) }); err != nil || !change {
@@ -123,9 +123,9 @@ func (c Config) judgeFirstBackup(st backup.State) error {
 	switch {
 	case !st.Newest().IsZero():
 	case st.Problem != "":
-		return hint.Add(fmt.Errorf("the schedule is set, but no backup was made: %s", st.Problem), "the mesh tries again; `skein snapshot schedule` shows how it goes")
+		return hint.Add(fmt.Errorf("the schedule is set, but no backup was made: %s", st.Problem), "the cluster will retry; `skein snapshot schedule` shows the status")
 	default:
-		c.stepPrinter()("the first backup is not done yet: `skein snapshot schedule` shows how it goes")
+		c.stepPrinter()("the first backup is not done yet: `skein snapshot schedule` shows the status")
 	}
 	return nil
 }

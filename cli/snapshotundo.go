@@ -35,12 +35,12 @@ func newSnapshotUndo(c Config) *cobra.Command {
 	var f undoFlags
 	cmd := &cobra.Command{
 		Use:   "undo KIND/NAME",
-		Short: "Bring one object back as it was, or a namespace with all that was in it",
-		Long: "undo brings an object back as it was, through the API and with your rights: --to takes what it was some minutes ago from the " +
-			"mesh itself, which knows the last five minutes; --from takes it out of a backup; with neither it takes back the " +
-			"last change or the deletion. It says what it will do, and asks. Of a " +
-			"namespace it brings back everything that is gone or was changed, and leaves alone what was created since. What others make, as " +
-			"a Deployment its pods, they make anew.",
+		Short: "Restore an earlier version of an object, or of a namespace and its contents",
+		Long: "undo restores an earlier version of an object, through the API and with your permissions. --to takes it from the " +
+			"cluster's history, which covers the last five minutes; --from takes it from a backup; with neither, undo reverts the " +
+			"last change or the deletion. It shows what it will do and asks for confirmation. In a " +
+			"namespace it restores everything that was deleted or changed, and keeps what was created since. Objects owned by a controller, such as " +
+			"a Deployment's pods, are recreated by that controller.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := f.out.checkFormat(); err != nil {
@@ -53,10 +53,10 @@ func newSnapshotUndo(c Config) *cobra.Command {
 		},
 	}
 	fs := cmd.Flags()
-	fs.StringVar(&f.to, "to", "", "as it was so long ago, such as 3m, or at a time, such as 2026-02-03T04:05:06Z")
-	fs.StringVar(&f.from, "from", "", "as it is in this backup")
-	fs.BoolVarP(&f.yes, "yes", "y", false, "do not ask")
-	fs.BoolVar(&f.dryRun, "dry-run", false, "only ask the API server whether it would take it")
+	fs.StringVar(&f.to, "to", "", "restore the version from this long ago, such as 3m, or from a time, such as 2026-02-03T04:05:06Z")
+	fs.StringVar(&f.from, "from", "", "restore the version in this backup")
+	fs.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
+	fs.BoolVar(&f.dryRun, "dry-run", false, "only check whether the API server would accept the changes")
 	f.key.addReadFlags(fs)
 	f.out.addFlag(fs)
 	return cmd
@@ -114,7 +114,7 @@ func (c Config) undoChanges(ctx context.Context, f *undoFlags, argument string) 
 		}
 	}
 	if failed > 0 {
-		return fmt.Errorf("%d of %d objects are not as they were", failed, len(steps)+len(unreadable))
+		return fmt.Errorf("%d of %d objects were not restored", failed, len(steps)+len(unreadable))
 	}
 	return nil
 }
@@ -137,13 +137,13 @@ func (c Config) findUndoTarget(argument string) (*undoTarget, error) {
 	}
 	mapper, err := c.target.flags.ToRESTMapper()
 	if err != nil {
-		return nil, fmt.Errorf("ask for the kinds of the cluster: %w", err)
+		return nil, fmt.Errorf("discover API resources: %w", err)
 	}
 	t := &undoTarget{Undoer: &undo.Undoer{Client: client, Mapper: mapper}, name: name}
 	kind, group, _ := strings.Cut(word, ".")
 	r, err := mapper.ResourceFor(schema.GroupVersionResource{Group: group, Resource: kind})
 	if err != nil {
-		return nil, hint.Add(fmt.Errorf("%s: %w", argument, err), "`skein api-resources` lists the kinds; that of a custom resource needs its definition: undo crd/NAME")
+		return nil, hint.Add(fmt.Errorf("%s: %w", argument, err), "`skein api-resources` lists the kinds; for a custom resource, restore its definition first: undo crd/NAME")
 	}
 	if t.kind, err = mapper.KindFor(r); err != nil {
 		return nil, fmt.Errorf("%s: %w", argument, err)
@@ -175,7 +175,7 @@ func (c Config) askRevision(ctx context.Context, when string) (string, error) {
 	var then undo.PastRevision
 	err := c.askMesh(ctx, meshRequest{
 		verb: "GET", path: undo.PastRevisionPath, query: query,
-		what: "--to " + when, hint: "it knows at most the last five minutes: try a shorter time, such as --to 1m; what is older is in a backup: --from BACKUP --key-file KEY",
+		what: "--to " + when, hint: "the history covers at most five minutes: try a shorter time, such as --to 1m, or use a backup: --from BACKUP --key-file KEY",
 	}, &then)
 	return then.ResourceVersion, err
 }
@@ -231,17 +231,17 @@ func (c Config) readFromHistory(ctx context.Context, when string, t *undoTarget)
 func (c Config) listNamespacedResources() ([]schema.GroupVersionResource, error) {
 	client, err := c.target.flags.ToDiscoveryClient()
 	if err != nil {
-		return nil, fmt.Errorf("ask for the kinds of the cluster: %w", err)
+		return nil, fmt.Errorf("discover API resources: %w", err)
 	}
 	groups, err := client.ServerPreferredResources()
 	if err != nil && !discovery.IsGroupDiscoveryFailedError(err) { // an API server of others is away
-		return nil, fmt.Errorf("ask for the kinds of the cluster: %w", err)
+		return nil, fmt.Errorf("discover API resources: %w", err)
 	}
 	var out []schema.GroupVersionResource
 	for _, g := range groups {
 		gv, err := schema.ParseGroupVersion(g.GroupVersion)
 		if err != nil {
-			return nil, fmt.Errorf("ask for the kinds of the cluster: %w", err)
+			return nil, fmt.Errorf("discover API resources: %w", err)
 		}
 		for _, r := range g.APIResources {
 			if r.Namespaced && r.Name != "events" && slices.Contains(r.Verbs, "list") && slices.Contains(r.Verbs, "create") {

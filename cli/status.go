@@ -28,9 +28,9 @@ func newStatus(c Config) *cobra.Command {
 	var f statusFlags
 	cmd := &cobra.Command{
 		Use:   "status [PEER]",
-		Short: "Show the mesh: what one more loss costs, which peers have trouble, and what to do",
-		Long: "status shows the peers of the mesh, or all that is known of one. It needs no quorum; where this machine's " +
-			"peer does not answer, it asks the others, and the guard why. It ends with exit code 1 when something is wrong.",
+		Short: "Show the cluster's health, which peers have problems, and what to do",
+		Long: "status shows the cluster's peers, or the details of one. It needs no quorum: if this machine's " +
+			"peer does not respond, it asks the other peers, and asks the guard for the reason. It exits with code 1 if something is wrong.",
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.showStatus(cmd.Context(), f, strings.Join(args, ""))
@@ -38,7 +38,7 @@ func newStatus(c Config) *cobra.Command {
 	}
 	f.addFlag(cmd.Flags())
 	f.form.addFlag(cmd.Flags())
-	cmd.Flags().BoolVarP(&f.watch, "watch", "w", false, "show it again each time that it changes")
+	cmd.Flags().BoolVarP(&f.watch, "watch", "w", false, "print the status again whenever it changes")
 	cmd.Flags().BoolVar(&f.logs, "logs", false, "add the last errors and warnings from the log of this machine's peer")
 	return cmd
 }
@@ -53,10 +53,10 @@ func (c Config) showStatus(ctx context.Context, f statusFlags, peer string) erro
 		return err
 	}
 	if f.logs && f.form.format != "" {
-		return hint.Add(errors.New("--logs shows text and does not go with --output"), "leave out one of them")
+		return hint.Add(errors.New("--logs prints text and cannot be used with --output"), "leave out one of them")
 	}
 	if f.logs && (local == nil || peer != "" && peer != local.Name) {
-		return hint.Add(errors.New("logs: they are on the peer's own machine"), "say `skein status --logs` there, as root")
+		return hint.Add(errors.New("logs: they are on the peer's own machine"), "run `skein status --logs` there, as root")
 	}
 	cfg, err := c.clientConfig()
 	if err != nil {
@@ -145,7 +145,7 @@ func (v statusView) renderStatus(m *status.Mesh, now time.Time) (text []byte, he
 	if v.peer != "" {
 		p := findPeer(m, func(p status.Peer) bool { return p.Name == v.peer })
 		if p == nil {
-			return nil, false, hint.Add(fmt.Errorf("peer %s: the mesh has no such peer", v.peer), "`skein status` lists them")
+			return nil, false, hint.Add(fmt.Errorf("peer %s: the cluster has no such peer", v.peer), "`skein status` lists them")
 		}
 		healthy, result = len(p.Troubles) == 0, p
 		show = func() error { return printPeer(&out, m, *p, now) }

@@ -163,7 +163,7 @@ func printPeer(w io.Writer, m *status.Mesh, p status.Peer, now time.Time) error 
 		line("Disk", fmt.Sprintf("%d %% full, %.1f of %.1f GB free", d.Used(), float64(d.FreeBytes)/1e9, float64(d.SizeBytes)/1e9))
 	}
 	if !p.CertificateExpires.IsZero() {
-		line("Certificate", "until "+p.CertificateExpires.Format(time.DateOnly)+", renewed by itself before")
+		line("Certificate", "until "+p.CertificateExpires.Format(time.DateOnly)+", renewed automatically before then")
 	}
 	line("Log", p.Log)
 	if len(p.Conditions) > 0 {
@@ -263,7 +263,7 @@ func printLog(w io.Writer, local *localPeer) error {
 	}
 	title := "the last errors and warnings in " + path
 	if len(lines) == 0 {
-		title = "no errors nor warnings in " + path
+		title = "no errors or warnings in " + path
 	}
 	_, err = fmt.Fprintf(w, "\n%s\n", strings.Join(append([]string{title}, lines...), "\n"))
 	return err

@@ -147,7 +147,7 @@ func (t *target) explainError(err error) error {
 	if err := checkOwnMembership(); err != nil {
 		return err
 	}
-	return hint.Add(errors.New("this machine's peer does not run"), "`skein start` starts it")
+	return hint.Add(errors.New("this machine's peer is not running"), "`skein start` starts it")
 }
 
 // explainErrors ends a command of kubectl's that reaches no server at all with our own

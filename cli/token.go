@@ -16,7 +16,7 @@ import (
 )
 
 func newToken(c Config) *cobra.Command {
-	cmd := &cobra.Command{Use: "token", Short: "Make, list and revoke join tokens"}
+	cmd := &cobra.Command{Use: "token", Short: "Create, list and revoke join tokens"}
 	cmd.AddCommand(newTokenCreate(c), newTokenList(c), newTokenRevoke(c))
 	return cmd
 }
@@ -25,15 +25,15 @@ func newTokenCreate(c Config) *cobra.Command {
 	ttl, uses, quiet, worker, witness := lifetime(day), 1, false, false, false
 	cmd := &cobra.Command{
 		Use:   "create",
-		Short: "Make a join token and print it",
-		Long: "create makes a token with which a machine joins the mesh, and prints it. This is the only time it is told: " +
-			"the mesh keeps a hash. Whoever has it becomes a full peer, with all keys of the cluster: treat it as root's password. " +
+		Short: "Create a join token and print it",
+		Long: "create prints a new token that lets a machine join the cluster. The token is shown only once: " +
+			"the cluster stores only its hash. Anyone who has it can become a full peer, with all keys of the cluster: treat it like a root password. " +
 			"With --worker the machine becomes a worker, which runs pods and gets no key: for machines that you do not trust with the cluster.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			good := time.Duration(ttl)
 			if good < time.Second {
-				return hint.Add(fmt.Errorf("ttl %v: a token must be valid for at least a second", good), "every token has an end; --ttl 1h is enough to join a machine")
+				return hint.Add(fmt.Errorf("ttl %v: a token must be valid for at least a second", good), "every token expires; --ttl 1h is enough to join a machine")
 			}
 			if uses < 1 {
 				return fmt.Errorf("uses %d: a token must admit at least one machine", uses)
@@ -50,9 +50,9 @@ func newTokenCreate(c Config) *cobra.Command {
 				ask.query["witness"], one, many = "true", "one witness", "witnesses"
 			}
 			if !quiet {
-				ask.done = fmt.Sprintf("made a join token for %d %s, good for %s,", uses, many, &ttl)
+				ask.done = fmt.Sprintf("created a join token for %d %s, valid for %s,", uses, many, &ttl)
 				if uses == 1 {
-					ask.done = fmt.Sprintf("made a join token for %s, good for %s,", one, &ttl)
+					ask.done = fmt.Sprintf("created a join token for %s, valid for %s,", one, &ttl)
 				}
 			}
 			var reply identity.NewTokenReply
@@ -65,7 +65,7 @@ func newTokenCreate(c Config) *cobra.Command {
 			return c.sayHowToJoin(reply, witness)
 		},
 	}
-	cmd.Flags().Var(&ttl, "ttl", "how long the token is good for")
+	cmd.Flags().Var(&ttl, "ttl", "how long the token is valid")
 	cmd.Flags().IntVar(&uses, "uses", uses, "how many machines may join with it")
 	cmd.Flags().BoolVar(&worker, "worker", false, "machines that join with it become workers: they run pods, and get no key of the cluster")
 	cmd.Flags().BoolVar(&witness, "witness", false, "the token is for skein witness: a machine that only votes")
@@ -163,8 +163,8 @@ func tokenRows(list identity.TokenList, now time.Time) []tokenRow {
 func newTokenRevoke(c Config) *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke ID",
-		Short: "Make a join token worthless",
-		Long:  "revoke makes a token worthless. Machines that have joined with it stay: they hold all keys of the cluster.",
+		Short: "Revoke a join token",
+		Long:  "revoke invalidates a token. Machines that have joined with it stay in the cluster and keep their keys.",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id := args[0]
@@ -174,7 +174,7 @@ func newTokenRevoke(c Config) *cobra.Command {
 			var list identity.TokenList
 			return c.askMesh(cmd.Context(), meshRequest{
 				verb: "DELETE", path: identity.TokensPath, query: map[string]string{"id": id},
-				what: "token " + id, hint: "`skein token list` shows all", done: "revoked join token " + id,
+				what: "token " + id, hint: "`skein token list` lists the tokens", done: "revoked join token " + id,
 			}, &list)
 		},
 	}

@@ -76,7 +76,7 @@ func (c Config) configureUI(ctx context.Context) (local dashboard.LocalConfig, c
 		return local, "", fmt.Errorf("make client: %w", err)
 	}
 	if err := client.RESTClient().Get().AbsPath("/api").Timeout(statusTimeout).Do(ctx).Error(); err != nil && !apierrors.IsForbidden(err) {
-		return local, "", c.explainRefusal(cfg, meshRequest{what: "reach the cluster", hint: "`skein status` says how it is"}, nil, err)
+		return local, "", c.explainRefusal(cfg, meshRequest{what: "reach the cluster", hint: "`skein status` shows the cluster's health"}, nil, err)
 	}
 	if local.Server, _, err = rest.DefaultServerUrlFor(cfg); err != nil {
 		return local, "", fmt.Errorf("kubeconfig: %w", err)

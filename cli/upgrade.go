@@ -33,28 +33,28 @@ func newUpgrade(c Config) *cobra.Command {
 	var f upgradeFlags
 	cmd := &cobra.Command{
 		Use:   "upgrade",
-		Short: "Give all peers another version of skein, one after the other",
-		Long: "upgrade sends a program to all peers and restarts one at a time with it, the store's leader last. Containers go on. " +
-			"Before anything is changed it checks that the program runs on each machine and reads the mesh's data. A peer that is " +
-			"not well with it takes the one before by itself, and the upgrade halts there. It can be repeated: it goes on with the others.",
+		Short: "Upgrade all peers to another version of skein, one at a time",
+		Long: "upgrade sends a binary to all peers and restarts them one at a time, the store's leader last. Containers keep running. " +
+			"Before changing anything it checks that the binary runs on each machine and can read the cluster's data. A peer that is " +
+			"unhealthy with the new binary rolls back automatically, and the upgrade stops there. Run it again to continue with the remaining peers.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := f.form.checkFormat(); err != nil {
 				return err
 			}
 			if f.back && len(f.files) > 0 {
-				return hint.Add(errors.New("--back and --binary: the program before is on the machines already"), "leave out one of them")
+				return hint.Add(errors.New("--back and --binary: the previous binary is already on the machines"), "leave out one of them")
 			}
 			return c.upgradeMesh(cmd.Context(), f)
 		},
 	}
 	fs := cmd.Flags()
-	fs.StringArrayVar(&f.files, "binary", nil, "the program; once for each platform if the machines differ (default: this program itself)")
-	fs.BoolVar(&f.back, "back", false, "take the program that each peer had before")
-	fs.BoolVar(&f.dryRun, "dry-run", false, "only check, and say what would be done")
-	fs.BoolVar(&f.force, "force", false, "go on although peers have trouble, and without those that do not answer")
-	fs.DurationVar(&f.within, "timeout", time.Minute, "how long a peer may take to be well with the program before it takes the one before")
-	fs.DurationVar(&f.soak, "soak", 10*time.Second, "for how long the mesh must be well after each peer")
+	fs.StringArrayVar(&f.files, "binary", nil, "the new binary; repeat for each platform if the machines differ (default: this binary)")
+	fs.BoolVar(&f.back, "back", false, "roll each peer back to its previous binary")
+	fs.BoolVar(&f.dryRun, "dry-run", false, "only check, and print what would be done")
+	fs.BoolVar(&f.force, "force", false, "continue even if peers have problems, and skip those that do not respond")
+	fs.DurationVar(&f.within, "timeout", time.Minute, "how long a peer may take to become healthy before it rolls back")
+	fs.DurationVar(&f.soak, "soak", 10*time.Second, "how long the cluster must stay healthy after each peer")
 	timeflag.AllowDays(fs)
 	f.form.addFlag(fs)
 	return cmd
@@ -75,7 +75,7 @@ func (c Config) upgradeMesh(ctx context.Context, f upgradeFlags) error {
 	s.States, s.Silence = map[string]*upgrade.State{}, map[string]string{}
 	for _, p := range s.Mesh.Peers {
 		if p.Worker { // at its port another peer answers
-			s.Silence[p.Name] = "it is a worker, which takes no program from others"
+			s.Silence[p.Name] = "it is a worker, which does not accept binaries from other peers"
 			continue
 		}
 		st, err := mesh.State(ctx, p.Name)
@@ -92,7 +92,7 @@ func (c Config) upgradeMesh(ctx context.Context, f upgradeFlags) error {
 	results := listUnchanged(s, plan)
 	say := c.stepPrinter()
 	for _, name := range plan.Absent {
-		say(fmt.Sprintf("%s is left out: %s. Install the program there by hand, then `skein stop && skein start --detach`", name, escapeField(s.Silence[name])))
+		say(fmt.Sprintf("%s is left out: %s. Install the binary there manually, then run `skein stop && skein start --detach`", name, escapeField(s.Silence[name])))
 	}
 	if len(plan.Steps) == 0 {
 		say("nothing to do: the peers run " + strings.Join(listVersions(results), " and "))
@@ -111,7 +111,7 @@ func (c Config) upgradeMesh(ctx context.Context, f upgradeFlags) error {
 		return errors.Join(err, werr)
 	}
 	if err != nil && len(hint.Of(err)) == 0 && done[0].Outcome == upgrade.Upgraded {
-		return hint.Add(err, "`skein upgrade --back` has the peers that were upgraded go back; the same command as before goes on with the others")
+		return hint.Add(err, "`skein upgrade --back` rolls back the upgraded peers; repeating the same command continues with the others")
 	}
 	return err
 }
@@ -121,7 +121,7 @@ func readOffers(ctx context.Context, files []string) ([]upgrade.Offer, error) {
 	if len(files) == 0 {
 		self, err := os.Executable()
 		if err != nil {
-			return nil, fmt.Errorf("find my own program: %w", err)
+			return nil, fmt.Errorf("find the skein binary: %w", err)
 		}
 		files = []string{self}
 	}
@@ -129,7 +129,7 @@ func readOffers(ctx context.Context, files []string) ([]upgrade.Offer, error) {
 	for _, path := range files {
 		path, err := filepath.Abs(path)
 		if err != nil {
-			return nil, fmt.Errorf("find program: %w", err)
+			return nil, fmt.Errorf("find binary: %w", err)
 		}
 		b, err := upgrade.InspectBuild(ctx, path)
 		if err != nil {
@@ -224,7 +224,7 @@ func (m *meshPrograms) State(ctx context.Context, peer string) (*upgrade.State, 
 	ctx, cancel := context.WithTimeout(ctx, stateWithin)
 	defer cancel()
 	var st upgrade.State
-	err := m.config.askMesh(ctx, meshRequest{verb: "GET", path: upgrade.Path, query: map[string]string{"peer": peer}, what: "ask for its program"}, &st)
+	err := m.config.askMesh(ctx, meshRequest{verb: "GET", path: upgrade.Path, query: map[string]string{"peer": peer}, what: "ask for its binary"}, &st)
 	return &st, err
 }
 
@@ -233,13 +233,13 @@ const stateWithin = 30 * time.Second
 
 // Send implements upgrade.Mesh.
 func (m *meshPrograms) Send(ctx context.Context, peer string, o upgrade.Offer) (*upgrade.Build, error) {
-	r := meshRequest{verb: "PUT", path: upgrade.Path, query: map[string]string{"peer": peer, "sha256": o.SHA256}, what: "send the program"}
+	r := meshRequest{verb: "PUT", path: upgrade.Path, query: map[string]string{"peer": peer, "sha256": o.SHA256}, what: "send the binary"}
 	if o.File == "" {
 		r.query["previous"] = "true"
 	} else {
 		f, err := os.Open(o.File)
 		if err != nil {
-			return nil, fmt.Errorf("read program: %w", err)
+			return nil, fmt.Errorf("read binary: %w", err)
 		}
 		defer func() { _ = f.Close() }() // only read
 		r.body = f
@@ -252,6 +252,6 @@ func (m *meshPrograms) Send(ctx context.Context, peer string, o upgrade.Offer) (
 // Try implements upgrade.Mesh.
 func (m *meshPrograms) Try(ctx context.Context, peer, sum string, within time.Duration) error {
 	return m.config.askMesh(ctx, meshRequest{
-		verb: "POST", path: upgrade.Path, query: map[string]string{"peer": peer, "sha256": sum, "within": within.String()}, what: "restart it with the program",
+		verb: "POST", path: upgrade.Path, query: map[string]string{"peer": peer, "sha256": sum, "within": within.String()}, what: "restart it with the binary",
 	}, new(any))
 }

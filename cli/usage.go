@@ -27,6 +27,7 @@ func listOtherNames() map[string][]string {
 		"stop":         {"down", "halt", "shutdown"},
 		"reset":        {"uninstall", "destroy", "killall"},
 		"status":       {"ps", "ls", "node", "nodes", "peers", "members", "info", "health"},
+		"snapshot":     {"backup", "restore"},
 		"image":        {"images", "load", "import", "pull", "ctr", "crictl"},
 		"image import": {"load"},
 		"token create": {"new", "add", "generate"},
@@ -150,7 +151,7 @@ func countShared(a, b string) int {
 // wrongArguments returns the usage error of cmd, with the first argument that is too
 // much.
 func wrongArguments(cmd *cobra.Command, args []string, check cobra.PositionalArgs) error {
-	usage, examples := "usage: "+usageLine(cmd), "`"+cmd.CommandPath()+" --help` tells more"
+	usage, examples := "usage: "+usageLine(cmd), "`"+cmd.CommandPath()+" --help` shows the usage"
 	for n, last := range slices.Backward(args) {
 		if check(cmd, args[:n]) == nil {
 			return hint.Add(fmt.Errorf("unexpected argument %q: %s", last, usage), examples)

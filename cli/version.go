@@ -11,8 +11,8 @@ func newVersion(c Config) *cobra.Command {
 	var out output
 	cmd := &cobra.Command{
 		Use:   "version",
-		Short: "Print the version of this program",
-		Long:  "version prints the version of this program. `skein kubectl version` also asks the cluster, `skein status` every peer.",
+		Short: "Print the version of this binary",
+		Long:  "version prints the version of this binary. `skein kubectl version` also shows the cluster's version, and `skein status` that of every peer.",
 		Args:  cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if out.format == "" {
@@ -23,7 +23,7 @@ func newVersion(c Config) *cobra.Command {
 		},
 	}
 	out.addFlag(cmd.Flags())
-	cmd.Flags().Bool("client", true, "as for kubectl: this program's version is all that is printed")
+	cmd.Flags().Bool("client", true, "accepted for compatibility with kubectl; only this binary's version is printed")
 	return cmd
 }
 

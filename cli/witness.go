@@ -17,10 +17,10 @@ func newWitness(c Config) *cobra.Command {
 	var given joinToken
 	cmd := &cobra.Command{
 		Use:   "witness [ADDRESS --token-file FILE]",
-		Short: "Give two peers a third vote from this machine, so that either of them may be lost",
-		Long: "witness votes in the store of a mesh and keeps the end of its log, encrypted. It runs no pods, has neither the cluster's " +
-			"state nor a key of it, opens no port and needs no root. It stays in the foreground. The first time it joins the mesh at " +
-			"ADDRESS with a token of `skein token create --witness`; later it needs neither.",
+		Short: "Run a witness: a third vote that lets a two-peer cluster survive the loss of either",
+		Long: "witness votes in a cluster's store and keeps the tail of its log, encrypted. It runs no pods, has neither the cluster's " +
+			"state nor its keys, opens no port and does not need root. It stays in the foreground. On its first run it joins the cluster at " +
+			"ADDRESS with a token from `skein token create --witness`; later it needs neither.",
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			// A witness that has joined keeps its name, whatever the machine is called by now.
@@ -37,7 +37,7 @@ func newWitness(c Config) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&cfg.DataDir, "data-dir", "/var/lib/skein-witness", "directory for the witness's key and log")
-	cmd.Flags().StringVar(&name, "name", "", "what the mesh calls it (default: the host name)")
+	cmd.Flags().StringVar(&name, "name", "", "name of the witness in the cluster (default: the host name)")
 	cmd.Flags().StringVar(&cfg.LogLevel, "log-level", "info", "debug, info, warn or error")
 	given.addFlags(cmd.Flags())
 	return cmd

@@ -39,10 +39,10 @@ func (p Provider) Check() error {
 	case cloudprovider.IsCloudProvider(p.Name):
 		return nil
 	case p.RunsHere() && (!isProgram || !filepath.IsAbs(socket)):
-		return hint.Add(fmt.Errorf("cloud-provider %q: none of that name is compiled in", p.Name),
-			"say external and run the cloud's own cloud-controller-manager, or unix:///PATH for a program that answers there")
+		return hint.Add(fmt.Errorf("cloud-provider %q: no built-in provider has that name", p.Name),
+			"use external and run the cloud's own cloud-controller-manager, or unix:///PATH for a provider that listens on that socket")
 	case p.ConfigFile != "":
-		return hint.Add(fmt.Errorf("cloud-config %s: it is for a provider that is compiled in", p.ConfigFile), "pass it to the external provider instead")
+		return hint.Add(fmt.Errorf("cloud-config %s: it applies only to built-in providers", p.ConfigFile), "pass it to the external provider instead")
 	}
 	return nil
 }

@@ -131,7 +131,7 @@ func (r *record) addLink(l link, used []netip.Prefix) error {
 			return fmt.Errorf("%s is not a valid pod CIDR", p)
 		}
 		if i := slices.IndexFunc(used, p.Overlaps); i >= 0 {
-			return fmt.Errorf("the pods of %s have %s, and this cluster uses %s: linked clusters need ranges of their own (--cluster-cidr)", l.Name, p, used[i])
+			return fmt.Errorf("cluster %s has pod CIDR %s, which overlaps %s in this cluster: linked clusters need non-overlapping ranges (--cluster-cidr)", l.Name, p, used[i])
 		}
 		if other := r.findLink(func(o *link) bool { return slices.ContainsFunc(o.Ranges, p.Overlaps) }); other != nil {
 			return fmt.Errorf("cluster %s has pod CIDR %s, which overlaps that of %s", l.Name, p, other.Name)

@@ -102,7 +102,7 @@ func (k *Links) addLink(ctx context.Context, a api.Addition) error {
 	case t.From != "" && t.From != a.Name:
 		return refusal{fmt.Errorf("the token is from cluster %s, not %s", t.From, a.Name)}
 	case !slices.Equal(sorted(t.ToRanges), sorted(k.cfg.PodRanges)):
-		return refusal{fmt.Errorf("the token is for a cluster whose pods have %v, and this one's have %v", t.ToRanges, k.cfg.PodRanges)}
+		return refusal{fmt.Errorf("the token is for a cluster with pod CIDRs %v, but this cluster has %v", t.ToRanges, k.cfg.PodRanges)}
 	}
 	if !isWithinRanges(t.Ranges, a.Pods) {
 		return refusal{fmt.Errorf("the token would have %v routed to %s: if these are its pods, name them with --pods", t.Ranges, a.Name)}

@@ -35,7 +35,7 @@ func parseToken(text string) (t token, _ error) {
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
 	raw, err := base64.RawURLEncoding.DecodeString(rest)
 	if !ok || err != nil || json.Unmarshal(raw, &t) != nil || len(t.Key) != ed25519.PublicKeySize || len(t.Peers)+len(t.Extra) > maxAddresses {
-		return t, errors.New("the token is none of `skein link token`, or not whole")
+		return t, errors.New("the token is incomplete or did not come from `skein link token`")
 	}
 	return t, nil
 }

@@ -19,7 +19,7 @@ var (
 	ErrImageInUse = errors.New("the image is in use")
 	// ErrNotServed is returned if the registry answers, but does not serve the
 	// image without a login, or at all.
-	ErrNotServed = errors.New("the registry has no such image, or only with a login")
+	ErrNotServed = errors.New("the image does not exist in the registry, or requires a login")
 )
 
 // progressPeriod is the period of a pull's progress reports.
@@ -145,7 +145,7 @@ func (e *Engine) checkImageUnused(ctx context.Context, name string, i *runtimeap
 	for _, c := range reply.GetContainers() {
 		if slices.Contains(refs, c.GetImageRef()) || slices.Contains(refs, c.GetImageId()) {
 			pod := c.GetLabels()
-			return fmt.Errorf("image %s: %w: container %s of pod %s/%s was made of it", name, ErrImageInUse,
+			return fmt.Errorf("image %s: %w: container %s of pod %s/%s uses it", name, ErrImageInUse,
 				pod["io.kubernetes.container.name"], pod["io.kubernetes.pod.namespace"], pod["io.kubernetes.pod.name"])
 		}
 	}

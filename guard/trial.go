@@ -142,7 +142,7 @@ func (s *Supervisor) waitForVerdict(ctx context.Context, t *trial) error {
 		}
 		switch {
 		case d.State == Crashing:
-			return fmt.Errorf("its daemon ends again and again (%s)", d.LastExit)
+			return fmt.Errorf("its daemon keeps exiting (%s)", d.LastExit)
 		case !runs || d.PID == answered:
 		case s.observeDaemon(ctx, d.PID).answered:
 			answered = d.PID

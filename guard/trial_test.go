@@ -51,7 +51,7 @@ func TestAProgramOnTrialThatFailsIsGivenUp(t *testing.T) {
 		within time.Duration
 		reason string
 	}{
-		"ends":    {time.Minute, "ends again and again (exit status 0)"},
+		"ends":    {time.Minute, "keeps exiting (exit status 0)"},
 		"refuses": {time.Minute, "skein: it refuses"},
 		"hangs":   {time.Minute, "has not responded"},
 		"unwell":  {time.Second, "was not healthy after 1s"},

@@ -51,7 +51,7 @@ type Lab struct {
 var (
 	ErrNoLab   = errors.New("there is no lab here")
 	ErrNoPeer  = errors.New("the lab has no such peer")
-	ErrStopped = errors.New("it does not run")
+	ErrStopped = errors.New("it is not running")
 )
 
 // New checks cfg and touches nothing.

@@ -258,7 +258,7 @@ func (l *Lab) Cut(ctx context.Context, names ...string) error {
 			p.Cut = group + 1
 		}
 		if !slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.Cut != group+1 }) {
-			return errors.New("cut: that would be all peers: there is no rest to cut them from")
+			return errors.New("cut: cannot cut off all peers: at least one must remain on the other side")
 		}
 		return nil
 	})

@@ -130,7 +130,7 @@ func (s *state) freeAddress() (netip.Addr, error) {
 func readState(dir string) (*state, error) {
 	data, err := os.ReadFile(statePath(dir))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, hint.Add(fmt.Errorf("lab in %s: %w", dir, ErrNoLab), "`skein lab up` makes one")
+		return nil, hint.Add(fmt.Errorf("lab in %s: %w", dir, ErrNoLab), "`skein lab up` creates one")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read lab: %w", err)

@@ -18,7 +18,7 @@ import (
 
 // ErrPin is wrapped when the server at an address is not of the cluster whose
 // hash the caller holds.
-var ErrPin = errors.New("the server there is not of the token's cluster")
+var ErrPin = errors.New("the server does not belong to the token's cluster")
 
 // RemoteError is a refusal that the server explained.
 type RemoteError struct {

@@ -68,7 +68,7 @@ func (d Data) checkReads(is Data, used int) error {
 }
 
 // errNoProgram says that a file is no skein program.
-var errNoProgram = errors.New("it is no skein program")
+var errNoProgram = errors.New("not a skein binary")
 
 // InspectBuild describes the program at path. If it is one for this machine it is run, to say
 // its version.
@@ -103,14 +103,14 @@ func listPlatforms() map[elf.Machine]string {
 func readPlatform(path string) (string, error) {
 	f, err := elf.Open(path)
 	if _, ok := errors.AsType[*elf.FormatError](err); ok || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return "", fmt.Errorf("%s: %w, nor any other for Linux", path, errNoProgram)
+		return "", fmt.Errorf("%s: %w, or any other Linux executable", path, errNoProgram)
 	}
 	if err != nil {
-		return "", fmt.Errorf("read program: %w", err)
+		return "", fmt.Errorf("read binary: %w", err)
 	}
 	defer f.Close()
 	if f.Type != elf.ET_EXEC && f.Type != elf.ET_DYN {
-		return "", fmt.Errorf("%s: %w, but a library or the like", path, errNoProgram)
+		return "", fmt.Errorf("%s: %w: it is a library or another non-executable file", path, errNoProgram)
 	}
 	return cmp.Or(listPlatforms()[f.Machine], f.Machine.String()), nil
 }
@@ -118,12 +118,12 @@ func readPlatform(path string) (string, error) {
 func hashFile(path string) (sum string, size int64, err error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return "", 0, fmt.Errorf("read program: %w", err)
+		return "", 0, fmt.Errorf("read binary: %w", err)
 	}
 	defer f.Close()
 	h := sha256.New()
 	if size, err = io.Copy(h, f); err != nil {
-		return "", 0, fmt.Errorf("read program: %w", err)
+		return "", 0, fmt.Errorf("read binary: %w", err)
 	}
 	return hex.EncodeToString(h.Sum(nil)), size, nil
 }
@@ -149,7 +149,7 @@ func askVersion(ctx context.Context, path string) (*Output, error) {
 		last := lastLine(complaint.String())
 		return nil, fmt.Errorf("%s: %w, or a broken one: its version command failed with %w: %s", path, errNoProgram, err, cmp.Or(last, "no word"))
 	case json.Unmarshal([]byte(said.String()), &out) != nil || out.Version == "" || out.Platform == "":
-		return nil, fmt.Errorf("%s: %w: asked for its version it says %.60q", path, errNoProgram, said.String())
+		return nil, fmt.Errorf("%s: %w: its version command printed %.60q", path, errNoProgram, said.String())
 	}
 	return &out, nil
 }

@@ -50,11 +50,11 @@ func TestOnlySkeinProgramsAreTaken(t *testing.T) {
 		want   string // of the error; empty: none
 	}{
 		"skein":  {same, ""},
-		"script": {func([]byte) []byte { return []byte("#!/bin/sh\necho v2\n") }, "it is no skein program, nor any other for Linux"},
-		"empty":  {func([]byte) []byte { return nil }, "it is no skein program"},
-		"half":   {func(b []byte) []byte { return b[:len(b)/2] }, "program"},
+		"script": {func([]byte) []byte { return []byte("#!/bin/sh\necho v2\n") }, "not a skein binary, or any other Linux executable"},
+		"empty":  {func([]byte) []byte { return nil }, "not a skein binary"},
+		"half":   {func(b []byte) []byte { return b[:len(b)/2] }, "binary"},
 		"fails":  {same, "or a broken one: its version command failed with exit status 3: skein: it has no luck"},
-		"silent": {same, `it is no skein program: asked for its version it says ""`},
+		"silent": {same, `not a skein binary: its version command printed ""`},
 		"other":  {func(b []byte) []byte { b[18], b[19] = 183, 0; return b }, ""}, // as its header has it, for arm64
 	} {
 		t.Run(name, func(t *testing.T) {

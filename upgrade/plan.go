@@ -110,7 +110,7 @@ func (s Survey) chooseOffer(st *State) (*Offer, *Refusal) {
 			return nil, nil
 		}
 		if st.Previous == nil {
-			return nil, &Refusal{Reason: "it keeps no program before " + st.Running.Version, Remedy: "name one: `skein upgrade --binary FILE`"}
+			return nil, &Refusal{Reason: "it has no binary from before " + st.Running.Version, Remedy: "specify one: `skein upgrade --binary FILE`"}
 		}
 		return &Offer{Build: *st.Previous}, nil
 	}

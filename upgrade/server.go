@@ -134,7 +134,7 @@ func (s *Server) serveOwn(w http.ResponseWriter, r *http.Request, user string) {
 			reply, err = s.cfg.Installation.recallProgram(r.Context(), query.Get("sha256"))
 			break
 		}
-		s.cfg.Log.InfoContext(r.Context(), "receiving a program", "sha256", query.Get("sha256"), "user", user)
+		s.cfg.Log.InfoContext(r.Context(), "receiving a binary", "sha256", query.Get("sha256"), "user", user)
 		reply, err = s.cfg.Installation.receiveProgram(r.Context(), query.Get("sha256"), r.Body)
 	case http.MethodPost:
 		s.cfg.Log.InfoContext(r.Context(), "restarting the peer to try a new binary", "sha256", query.Get("sha256"), "user", user)

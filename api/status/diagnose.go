@@ -50,14 +50,14 @@ func (p *Peer) diagnoseWitness() {
 	switch {
 	case !p.Answers:
 		p.Status = "NotReady"
-		p.Troubles = []Trouble{{Dead, "the witness does not answer", "start `skein witness`" + p.onThisPeer() + ", or read what it has printed; if it is lost for good: `skein remove " + p.Name + "`"}}
+		p.Troubles = []Trouble{{Dead, "the witness does not answer", "start `skein witness`" + p.onThisPeer() + ", or check its output; if it is lost for good: `skein remove " + p.Name + "`"}}
 	case len(p.Unreached) > 0:
 		names := strings.Join(p.Unreached, ", ")
 		p.Troubles = []Trouble{{Silent, "the witness does not reach " + names + ", and is of no use there", "wait, or open TCP 6443 on " + names + " for " + p.Name}}
 	case p.Disk != nil && p.Disk.Full:
 		p.Troubles = []Trouble{{DiskFull, "the disk is full: the witness cannot vote", "make room" + p.onThisPeer()}}
 	case p.Disk != nil && p.Disk.Error != "":
-		p.Troubles = []Trouble{{DiskFails, "its disk fails: " + p.Disk.Error, "it goes on by itself when it can write"}}
+		p.Troubles = []Trouble{{DiskFails, "its disk fails: " + p.Disk.Error, "it resumes automatically once it can write"}}
 	}
 }
 
@@ -118,12 +118,12 @@ func (p *Peer) findTroubles(quorum bool) []Trouble {
 			out = append(out, Trouble{reason, message, remedy})
 		}
 	}
-	add(p.Disk != nil && p.Disk.Full, DiskFull, "the disk is full: it cannot write down what the mesh decides", p.makeRoom())
+	add(p.Disk != nil && p.Disk.Full, DiskFull, "the disk is full: it cannot write to the store", p.makeRoom())
 	if d := p.Disk; d != nil {
-		add(d.Error != "", DiskFails, "its disk fails: "+d.Error, "`dmesg`"+p.onThisPeer()+" says more; it goes on by itself when it can write")
+		add(d.Error != "", DiskFails, "its disk fails: "+d.Error, "`dmesg`"+p.onThisPeer()+" shows details; it resumes automatically once it can write")
 	}
-	add(p.Frozen != "", OldProgram, "its program is older than the mesh's data: "+p.Frozen, "install there the version that the others have, then `skein stop` and `skein start --detach`")
-	add(p.Diverged, DataDiffer, "its data differ from the mesh's: it gives them up and copies them anew", "")
+	add(p.Frozen != "", OldProgram, "its binary is too old for the cluster's data: "+p.Frozen, "install the version that the other peers run, then `skein stop` and `skein start --detach`")
+	add(p.Diverged, DataDiffer, "its data differs from the cluster's: it discards its copy and fetches a new one", "")
 	add(!p.APIOnly && len(p.Conditions) == 0, NoNode, "it has no Node yet: its kubelet has not started", p.readLog())
 	for _, c := range p.Conditions {
 		out = append(out, p.conditionTrouble(c)...)
@@ -140,11 +140,11 @@ func (p *Peer) explainAbsence(quorum bool) Trouble {
 		giveUp = "`skein recover`"
 	}
 	if p.Stranger {
-		return Trouble{HasLeft, "it has left the mesh, or was removed from it", "`skein reset --yes`" + p.onThisPeer() + ", then `skein join`"}
+		return Trouble{HasLeft, "it has left the cluster, or was removed from it", "`skein reset --yes`" + p.onThisPeer() + ", then `skein join`"}
 	}
 	if p.SecondCluster {
 		return Trouble{
-			SecondCluster, "it is in a second cluster, for the mesh was recovered twice: neither gets the other's writes",
+			SecondCluster, "it is in a second cluster, because the cluster was recovered twice: neither gets the other's writes",
 			"keep one; on each full peer of the other, `skein recover --join NAME` joins the kept peer NAME, and keeps the volumes",
 		}
 	}
@@ -153,9 +153,9 @@ func (p *Peer) explainAbsence(quorum bool) Trouble {
 		case "off":
 			return Trouble{Stopped, "it does not run", start}
 		case "running":
-			return Trouble{DaemonHangs, "its daemon runs, but does not answer", "it is replaced by itself if it hangs; " + p.readLog()}
+			return Trouble{DaemonHangs, "its daemon runs, but does not answer", "it is restarted automatically if it hangs; " + p.readLog()}
 		}
-		return Trouble{DaemonCrashes, "its daemon ends again and again: " + d.LastWords, p.readLog()}
+		return Trouble{DaemonCrashes, "its daemon keeps exiting: " + d.LastWords, p.readLog()}
 	}
 	switch member.State(p.Health) {
 	case member.Dead:
@@ -165,16 +165,16 @@ func (p *Peer) explainAbsence(quorum bool) Trouble {
 		}
 		return Trouble{Dead, message, "start it, and " + start + "; if it is lost for good: " + giveUp}
 	case member.Left:
-		return Trouble{HasLeft, "it has said goodbye, but is still on record", "`skein remove " + p.Name + "`"}
+		return Trouble{HasLeft, "it has left, but is still listed as a peer", "`skein remove " + p.Name + "`"}
 	case member.Stopped:
 		return Trouble{Stopped, "it was stopped", start}
 	case member.Restarting:
 		return Trouble{DaemonDown, "its machine runs, but its daemon does not answer", p.readLog()}
 	case member.Suspect:
-		return Trouble{Silent, "it does not answer at the moment", "wait: in some seconds the mesh knows more"}
+		return Trouble{Silent, "it does not answer at the moment", "wait a few seconds and check again"}
 	case member.Alive:
 		if !p.Answers && p.Raft != "none" {
-			return Trouble{Silent, "it lives, but its store does not answer", "wait, or open TCP 6443" + p.onThisPeer() + " for the other peers"}
+			return Trouble{Silent, "it is running, but its store does not answer", "wait, or open TCP 6443" + p.onThisPeer() + " for the other peers"}
 		}
 	}
 	return Trouble{}
@@ -209,13 +209,13 @@ func (p *Peer) conditionTrouble(c Condition) []Trouble {
 		}
 		t.Remedy = "delete files in the volumes, or " + p.makeRoom()
 	case memoryPressure:
-		t.Message, t.Remedy = "its memory is nearly used up: it takes no pods without requests", "`ps aux --sort -rss | head`"+p.onThisPeer()+" shows who has it"
+		t.Message, t.Remedy = "its memory is nearly used up: it takes no pods without requests", "`ps aux --sort -rss | head`"+p.onThisPeer()+" shows what is using it"
 	case pidPressure:
-		t.Message, t.Remedy = "it has nearly no process ids left: it takes no pods", "`ps -eLf`"+p.onThisPeer()+" shows who has them"
+		t.Message, t.Remedy = "it has nearly no process ids left: it takes no pods", "`ps -eLf`"+p.onThisPeer()+" shows what is using them"
 	case networkUnavailable:
 		t.Message, t.Remedy = "pods cannot be connected: "+c.Message, p.readLog()
 	case PartsFailing:
-		t.Message, t.Remedy = "parts of it fail: "+c.Message, p.readLog()
+		t.Message, t.Remedy = "some components are failing: "+c.Message, p.readLog()
 	default:
 		return nil // not ours to judge
 	}
@@ -262,11 +262,11 @@ func (m *Mesh) setOutlook() {
 	case m.Tolerates == 1:
 		m.Outlook = fmt.Sprintf("any one peer may be lost (%s)", voters)
 	case o.Voters > 1:
-		m.Healthy, m.Outlook = false, fmt.Sprintf("one more loss stops the mesh (%s)", voters)
+		m.Healthy, m.Outlook = false, fmt.Sprintf("one more loss stops the cluster (%s)", voters)
 	case len(m.Peers) == 1:
 		m.Outlook = "losing this only peer loses the cluster; with three, any one may be lost"
 	default:
-		m.Outlook = "losing " + m.nameVoter() + " stops the mesh: it has the only vote; with three peers, any one may be lost"
+		m.Outlook = "losing " + m.nameVoter() + " stops the cluster: it has the only vote; with three peers, any one may be lost"
 	}
 }
 
@@ -315,7 +315,7 @@ func (m *Mesh) CheckQuorum() error {
 	}
 	text := strings.Join(steps, ", or ")
 	if len(o.Unreachable) > 0 {
-		text += "; if they are lost for good, `skein recover` goes on without them"
+		text += "; if they are lost for good, `skein recover` continues without them"
 	}
 	return hint.Add(&o, text)
 }

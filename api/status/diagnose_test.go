@@ -52,7 +52,7 @@ func TestEachTroubleHasItsReasonAndRemedy(t *testing.T) {
 		},
 		"who has left and runs is told so": {
 			func(p *status.Peer) { p.Stranger, p.Raft = true, "none" },
-			"Ready", 59 * time.Minute, status.HasLeft, "has left the mesh", "`skein reset --yes` on b",
+			"Ready", 59 * time.Minute, status.HasLeft, "has left the cluster", "`skein reset --yes` on b",
 		},
 		"who was removed while it was off is told so, and not to start": {
 			func(p *status.Peer) {
@@ -188,7 +188,7 @@ func TestOutlookSaysWhatOneMoreLossCosts(t *testing.T) {
 		"two of three": {
 			[]status.Peer{well("a", "leader"), dead("b"), well("c", "voter")},
 			true,
-			"one more loss stops the mesh (2 of 3 voters answer)", 0, false,
+			"one more loss stops the cluster (2 of 3 voters answer)", 0, false,
 		},
 		"one of three": {
 			[]status.Peer{well("a", "voter"), dead("b"), dead("c")},
@@ -206,7 +206,7 @@ func TestOutlookSaysWhatOneMoreLossCosts(t *testing.T) {
 		"two peers": {
 			[]status.Peer{well("a", "non-voter"), well("b", "leader")},
 			true,
-			"losing b stops the mesh: it has the only vote; with three peers, any one may be lost", 0, true,
+			"losing b stops the cluster: it has the only vote; with three peers, any one may be lost", 0, true,
 		},
 	} {
 		t.Run(rule, func(t *testing.T) {
@@ -229,16 +229,16 @@ func TestWithoutQuorumTheMissingAreNamed(t *testing.T) {
 		"with one all is well": {status.Mesh{Quorum: true, Peers: []status.Peer{dead("a")}}, "", ""},
 		"the only voter": {
 			status.Mesh{Peers: []status.Peer{dead("a"), well("b", "non-voter")}},
-			"no quorum: a does not answer, the only voter", "start a (`skein start --detach` there); if they are lost for good, `skein recover` goes on without them",
+			"no quorum: a does not answer, the only voter", "start a (`skein start --detach` there); if they are lost for good, `skein recover` continues without them",
 		},
 		"two of three": {
 			status.Mesh{Peers: []status.Peer{dead("a"), dead("b"), well("c", "voter")}},
-			"no quorum: a and b do not answer (2 of 3 voters must)", "start a or b (`skein start --detach` there); if they are lost for good, `skein recover` goes on without them",
+			"no quorum: a and b do not answer (2 of 3 voters must)", "start a or b (`skein start --detach` there); if they are lost for good, `skein recover` continues without them",
 		},
 		"a full disk counts as one that is missing": {
 			status.Mesh{Peers: []status.Peer{dead("a"), well("b", "voter"), full}},
 			"no quorum: a does not answer, and the disk of c is full (2 of 3 voters must)",
-			"start a (`skein start --detach` there), or make room on the disk of c; if they are lost for good, `skein recover` goes on without them",
+			"start a (`skein start --detach` there), or make room on the disk of c; if they are lost for good, `skein recover` continues without them",
 		},
 		"all answer, and none leads": {
 			status.Mesh{Peers: []status.Peer{well("a", "voter")}}, "no quorum: the voters have not elected a leader yet", "",

@@ -37,17 +37,17 @@ func FetchBy(ctx context.Context, client rest.Interface) (*Mesh, error) {
 	err := result.Error() // Raw's own does not say who may not do what
 	switch {
 	case apierrors.IsNotFound(err):
-		return nil, &Refusal{hint.Add(fmt.Errorf("the cluster at %s is not a Skein mesh", request.URL().Host), "KUBECONFIG or --kubeconfig names another")}
+		return nil, &Refusal{hint.Add(fmt.Errorf("the cluster at %s is not a Skein cluster", request.URL().Host), "select another cluster with KUBECONFIG or --kubeconfig")}
 	case apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err):
-		return nil, &Refusal{hint.Add(fmt.Errorf("ask for the mesh's status: %w", err), "say it as root on a peer, or with an administrator's kubeconfig")}
+		return nil, &Refusal{hint.Add(fmt.Errorf("ask for the cluster's status: %w", err), "run it as root on a peer, or with an administrator's kubeconfig")}
 	case err != nil && code != 0:
-		return nil, &Refusal{fmt.Errorf("ask for the mesh's status: %w", err)}
+		return nil, &Refusal{fmt.Errorf("ask for the cluster's status: %w", err)}
 	case err != nil:
-		return nil, hint.Add(fmt.Errorf("ask for the mesh's status: %w", err), "is a peer running there? `skein start` starts this machine's")
+		return nil, hint.Add(fmt.Errorf("ask for the cluster's status: %w", err), "is a peer running there? `skein start` starts this machine's")
 	}
 	m := &Mesh{}
 	if err := json.Unmarshal(raw, m); err != nil {
-		return nil, &Refusal{fmt.Errorf("read the mesh's status: %w", err)}
+		return nil, &Refusal{fmt.Errorf("read the cluster's status: %w", err)}
 	}
 	return m, nil
 }

@@ -49,5 +49,5 @@ func (p *Peer) advisePodTraffic(reason string) string {
 	case PodOverlay:
 		remedy = "open UDP 8472 between the machines and let the pod range pass; " + look + "either"
 	}
-	return remedy + "; the probe repeats by itself"
+	return remedy + "; the probe repeats automatically"
 }

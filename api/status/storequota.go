@@ -16,7 +16,7 @@ func (s Store) WarnOfQuota() (message, remedy string) {
 	}
 	effect := "at 100 % new objects are refused"
 	if s.IsFull() {
-		effect = "new objects are refused, from 110 % on also the pods of workloads"
+		effect = "new objects are refused, and from 110 % also the pods of workloads"
 	}
 	return fmt.Sprintf("it uses %d %% of its quota (%d of %d MiB): %s", s.UsedBytes*100/s.QuotaBytes, s.UsedBytes>>20, s.QuotaBytes>>20, effect),
 		"delete objects, or raise the quota if all full peers have the memory: `skein setting change store-quota SIZE`"

@@ -23,7 +23,7 @@ func TestADayWithABurnedMachineAndAMovedOne(t *testing.T) {
 	skein(t, "lab", "kill", "p3")
 	eventually(t, "status tells what to do", 30*time.Second, func() error {
 		out, err := trySkein("status")
-		if err == nil || !strings.Contains(out, "one more loss stops the mesh") || !strings.Contains(out, "skein remove p3`") {
+		if err == nil || !strings.Contains(out, "one more loss stops the cluster") || !strings.Contains(out, "skein remove p3`") {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil

@@ -72,7 +72,7 @@ func TestATokenThatIsWrongExpiredOrAnothersOpensNothing(t *testing.T) {
 	wantWords(t, joinFromP1(t, good), "token has expired", "skein token create")
 
 	foreign := strings.Join([]string{parts[0], parts[1], parts[2], strings.Repeat("ab", 32)}, ".")
-	wantWords(t, joinFromP1(t, foreign), "not of the token's cluster", "skein token create")
+	wantWords(t, joinFromP1(t, foreign), "does not belong to the token's cluster", "skein token create")
 
 	skein(t, "token", "revoke", parts[1])
 	if out := skein(t, "token", "list", "-o", "json"); strings.Contains(out, parts[1]) {
