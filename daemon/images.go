@@ -8,6 +8,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/engine"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/kubelet/images"
 	"skein.dev/skein/link"
 )
@@ -29,7 +30,7 @@ func (p *peer) makeExchange() error {
 	}
 	p.exchange, err = engine.NewExchange(engine.ExchangeConfig{
 		Engine: p.engine, Listener: p.port.Listener(link.Images), Log: p.log.With("component", "images"),
-		Peers: func() []string { return p.membership.listImagePeers(p.record.Name) },
+		Peers: func() []string { return listImagePeers(p.membership, p.record.Name) },
 		Dial:  p.dialByName(l, link.Images),
 	})
 	return err
@@ -38,7 +39,7 @@ func (p *peer) makeExchange() error {
 // dialByName returns what connects to a protocol of the peer of a name.
 func (p *peer) dialByName(l *peerDialer, proto link.Protocol) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, peer string) (net.Conn, error) {
-		address, id, err := p.membership.locatePeer(peer)
+		address, id, err := locatePeer(p.membership, peer)
 		if err != nil {
 			return nil, err
 		}
@@ -51,10 +52,10 @@ func (p *peer) dialByName(l *peerDialer, proto link.Protocol) func(context.Conte
 }
 
 // listImagePeers returns the names of the peers but self that run containers and answer.
-func (m *membership) listImagePeers(self member.Name) []string {
-	seen := m.seenByGossip()
+func listImagePeers(m *roster.Roster, self member.Name) []string {
+	seen := m.SeenByGossip()
 	var names []string
-	for _, p := range m.listPeers() {
+	for _, p := range m.ListPeers() {
 		if !p.Spec.APIOnly && p.Spec.Class != v1alpha1.Worker && p.Name != string(self) && seen[member.ServerID(p.Spec.ServerID)].State == member.Alive {
 			names = append(names, p.Name)
 		}
@@ -63,13 +64,13 @@ func (m *membership) listImagePeers(self member.Name) []string {
 }
 
 // locatePeer returns where to dial the peer of that name, and its server id.
-func (m *membership) locatePeer(name string) (address string, id member.ServerID, err error) {
-	p := m.findPeer(name)
+func locatePeer(m *roster.Roster, name string) (address string, id member.ServerID, err error) {
+	p := m.FindPeer(name)
 	if p == nil {
-		return "", "", fmt.Errorf("find peer %s: %w", name, errUnknownPeer)
+		return "", "", fmt.Errorf("find peer %s: %w", name, roster.ErrUnknownPeer)
 	}
 	id = member.ServerID(p.Spec.ServerID)
-	return dialAddress(p, m.seenByGossip()[id]), id, nil
+	return roster.DialAddress(p, m.SeenByGossip()[id]), id, nil
 }
 
 // imagePeers gives the kubelet the exchange.

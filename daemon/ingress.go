@@ -14,6 +14,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/network/lb"
 	"skein.dev/skein/proxy"
 	"skein.dev/skein/proxy/announce"
@@ -37,7 +38,7 @@ func (p *peer) makeIngress(ctx context.Context) error {
 		return p.firewall.listenForIngress(ctx, port)
 	}
 	for _, a := range p.Addresses {
-		if !findOfFamily(c.Addresses, a).IsValid() {
+		if !hostaddr.FindOfFamily(c.Addresses, a).IsValid() {
 			c.Addresses = append(c.Addresses, a)
 		}
 	}
@@ -64,7 +65,7 @@ func checkAccessLog(path string) error {
 // isInside reports whether an address is a pod's, a Service's, a machine's or the API's. Of this machine it
 // knows all, by which programs may be reached that others do not reach.
 func (p *peer) isInside(a netip.Addr) bool {
-	own, err := machineAddresses()
+	own, err := hostaddr.List()
 	return err != nil || slices.Contains(own, a) || a == setting.FindVIP(p.store.Local()) ||
 		slices.ContainsFunc(slices.Concat(p.ClusterCIDRs, p.ServiceCIDRs), func(r netip.Prefix) bool { return r.Contains(a) }) ||
 		slices.ContainsFunc(p.pool.Peers(), func(m member.Peer) bool { return slices.Contains(m.Addresses, a) })

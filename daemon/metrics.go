@@ -20,6 +20,7 @@ import (
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/kubelet/server"
 	"skein.dev/skein/proxy"
 )
@@ -36,13 +37,13 @@ const (
 func (p *peer) metricsServices() []apiserver.MetricsService {
 	on := func(name role.Name) func() []netip.Addr {
 		return func() []netip.Addr {
-			return p.membership.addressesWhere(func(r *v1alpha1.Peer) bool { return !slices.Contains(rolesOf(r), name) })
+			return p.membership.AddressesWhere(func(r *v1alpha1.Peer) bool { return !slices.Contains(roster.RolesOf(r), name) })
 		}
 	}
 	return []apiserver.MetricsService{
 		{Component: "kube-controller-manager", PortName: "https-metrics", Port: controllersPort, Machines: on(role.Controllers)},
 		{Component: "kube-scheduler", PortName: "https-metrics", Port: schedulerPort, Machines: on(role.Scheduler)},
-		{Component: "kube-proxy", PortName: "metrics", Port: proxy.MetricsPort, Machines: p.membership.nodeAddresses},
+		{Component: "kube-proxy", PortName: "metrics", Port: proxy.MetricsPort, Machines: func() []netip.Addr { return p.membership.NodeAddresses() }},
 	}
 }
 

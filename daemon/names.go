@@ -27,6 +27,8 @@ import (
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/dnsaddon"
 	"skein.dev/skein/guard"
+	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/host/parts"
 )
 
 // While the daemon is away its pods still ask for names. The guard then starts
@@ -205,11 +207,11 @@ func AnswerNames(ctx context.Context, dataDir string, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	log, err := newLogger(w, c.LogLevel)
+	log, err := parts.NewLogger(w, c.LogLevel)
 	if err != nil {
 		return err
 	}
-	r, err := loadRecord(c.DataDir)
+	r, err := datadir.LoadRecord(c.DataDir)
 	if err != nil {
 		return err
 	}
@@ -231,7 +233,7 @@ func AnswerNames(ctx context.Context, dataDir string, w io.Writer) error {
 	log.InfoContext(ctx, "standby answers DNS while the daemon is away", "services", len(n.Services))
 	return n.serveDNS(ctx, dnsaddon.Config{
 		Kit:    component.Kit{Peer: r.Name, Log: log.With("component", "standby")},
-		Domain: r.Settings.ClusterDomain, Addresses: r.Settings.dnsAddresses(), PodRanges: r.Settings.ClusterCIDRs, Given: given,
+		Domain: r.Settings.ClusterDomain, Addresses: r.Settings.DNSAddresses(), PodRanges: r.Settings.ClusterCIDRs, Given: given,
 	})
 }
 
@@ -285,10 +287,10 @@ func (listOnly) IsWatchListSemanticsUnSupported() bool { return true }
 
 // dnsSockets lists the sockets of the cluster DNS, which the guard keeps open: eight
 // for UDP on each address, among which the kernel distributes the clients.
-func dnsSockets(s settings) []guard.Socket {
+func dnsSockets(s datadir.Settings) []guard.Socket {
 	const each = 8
 	var out []guard.Socket
-	for _, a := range s.dnsAddresses() {
+	for _, a := range s.DNSAddresses() {
 		at := net.JoinHostPort(a.String(), "53")
 		for range each {
 			out = append(out, guard.Socket{Network: "udp", Address: at, BesideWildcard: true})

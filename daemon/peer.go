@@ -80,8 +80,8 @@ type peer struct {
 	quota      *storequota.Meter
 	pool       *gossip.Pool // who is a member, and healthy
 	api        *apiserver.Server
-	peers      roster.Client // as selfUser, for Peer objects
-	membership membership    // joins Peer objects with gossip's health
+	peers      roster.Client  // as selfUser, for Peer objects
+	membership *roster.Roster // joins Peer objects with gossip's health
 
 	// The mesh's protocols; see protocols.go.
 	tokens    *join.Tokens
@@ -257,7 +257,7 @@ func (p *peer) makeAPI(context.Context) error {
 		ShutdownDelay: p.API.ShutdownDelay, GoawayChance: p.API.GoawayChance, HSTS: p.API.HSTS, Profiling: p.API.Profiling,
 		Endpoints:        func() []netip.AddrPort { return p.membership.APIEndpoints() }, // the roster is a client of this server
 		EndpointsChanged: p.pool.Changed, Members: p.pool, Known: p.knowClient, Log: log,
-		DNS: apiserver.DNS{Addresses: p.record.Settings.DNSAddresses(), Machines: p.membership.nodeAddresses}, MetricsServices: p.metricsServices(),
+		DNS: apiserver.DNS{Addresses: p.record.Settings.DNSAddresses(), Machines: func() []netip.Addr { return p.membership.NodeAddresses() }}, MetricsServices: p.metricsServices(),
 		Metrics: metrics.Group{own.Group(), meshMetrics{p}, p.ingressMetrics},
 	})
 	if err != nil {

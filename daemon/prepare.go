@@ -15,7 +15,6 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/engine"
-	"skein.dev/skein/guard"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/flagfile"
 	"skein.dev/skein/internal/host/launch"
@@ -184,6 +183,6 @@ func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
 		Machine: c.machine(), Program: exe, Worker: c.worker, GuardPort: c.GuardPort, CgroupParent: c.CgroupParent,
 		NoProxy:     describeOwnNetwork(c.sharedSettings()),
 		NewEngine:   func() (*engine.Engine, error) { return newEngine(c, exe, nil) },
-		ListSockets: func(s datadir.Settings) []guard.Socket { return dnsSockets(settings{s}) },
+		ListSockets: dnsSockets,
 	})
 }

@@ -38,7 +38,7 @@ import (
 
 // makeRoster makes what follows the Peer objects. Until it runs, the gate admits peers by their certificates alone.
 func (p *peer) makeRoster(context.Context) error {
-	p.membership.Roster = roster.New(roster.Config{
+	p.membership = roster.New(roster.Config{
 		Client: p.peers, Store: p.store, Gossip: p.pool, Gate: p.gate, Network: p.feed,
 		Forget: fence.Losses{Store: p.store}.ForgetLoss, Log: p.log.With("component", "membership"),
 		Save: func(all []*v1alpha1.Peer) error {
@@ -54,7 +54,7 @@ func (p *peer) makeRoster(context.Context) error {
 
 // makeProtocols makes this peer's side of the mesh's own protocols. The roster and the node must be there.
 func (p *peer) makeProtocols(context.Context) error {
-	records, apiLog, joinLog := p.membership.Roster, p.log.With("component", "apiserver"), p.log.With("component", "join")
+	records, apiLog, joinLog := p.membership, p.log.With("component", "apiserver"), p.log.With("component", "join")
 	p.tokens = &join.Tokens{Keyring: p.keyring, Store: p.store, Address: p.machine().Address(), Port: p.Port}
 	p.admitter = join.NewServer(join.Config{
 		Self: p.record.Name, Keyring: p.keyring, Settings: p.record.Settings, Store: p.store, Tokens: p.tokens,

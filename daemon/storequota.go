@@ -16,7 +16,7 @@ func newQuotaMeter(p *peer) *storequota.Meter {
 	return &storequota.Meter{
 		Replica: p.store, PodPrefix: registry.StorePrefix(corev1.Resource("pods")),
 		ListMemory: func() []int64 {
-			if p.membership.Roster == nil {
+			if p.membership == nil {
 				return []int64{readOwnMemory()}
 			}
 			return append(listFullPeersMemory(p.membership.ListPeers(), p.informers.Core().V1().Nodes().Lister()), readOwnMemory())

@@ -17,6 +17,7 @@ import (
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/audit"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/userfile"
 	"skein.dev/skein/kubelet/credentials"
 	"skein.dev/skein/kubelet/spec"
@@ -182,7 +183,7 @@ func listRefusedFiles(ctx context.Context, c Config) (lines []string) {
 func watchFiles(ctx context.Context, c Config, report func(error)) error {
 	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // listRefusedFiles tells
 	paths := append(listYAMLFiles(c), c.KubeletConfigDir, k.settings.StaticPodPath, findLoginsFile(c),
-		c.Logs.Forward.CAFile, c.Logs.Forward.CertFile, c.Logs.Forward.KeyFile, c.Logs.Forward.HeadersFile, filepath.Join(c.DataDir, registryDir))
+		c.Logs.Forward.CAFile, c.Logs.Forward.CertFile, c.Logs.Forward.KeyFile, c.Logs.Forward.HeadersFile, filepath.Join(c.DataDir, datadir.RegistryDir))
 	paths = append(paths, listResolvConfs(c)...)
 	var stamps []string
 	for said := ""; ; {

@@ -15,6 +15,7 @@ import (
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/localdisk"
 )
 
@@ -23,7 +24,7 @@ func (c Config) volumesPath() string {
 	if c.VolumesDir != "" {
 		return c.VolumesDir
 	}
-	return filepath.Join(c.DataDir, volumesDir)
+	return filepath.Join(c.DataDir, datadir.VolumesDir)
 }
 
 // checkVolumesDir returns why a new peer cannot have its volumes where it is told to. It must
@@ -104,7 +105,7 @@ func CountVolumes(c Config) (n int) {
 // listVolumeDirs returns where the machine may have volumes: those of a peer that it was before
 // are in the usual place, whatever this one was told.
 func (c Config) listVolumeDirs() []string {
-	return slices.Compact([]string{filepath.Join(c.DataDir, volumesDir), filepath.Clean(c.volumesPath())})
+	return slices.Compact([]string{filepath.Join(c.DataDir, datadir.VolumesDir), filepath.Clean(c.volumesPath())})
 }
 
 // relieveDisk has volumes in their grace period give up their room. The node's status waits for

@@ -15,6 +15,8 @@ import (
 
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/host/teardown"
+	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/localdisk"
 )
 
@@ -96,7 +98,7 @@ func describeOrphans(ids []string, dir string, now time.Time) corev1.NodeConditi
 	}
 	if len(ids) > 0 {
 		c.Status, c.Reason = corev1.ConditionTrue, "NoPersistentVolume"
-		c.Message = fmt.Sprintf("volumes without a PersistentVolume are kept in %s until you adopt or delete them (docs/storage.md): %s", dir, joinSome(ids))
+		c.Message = fmt.Sprintf("volumes without a PersistentVolume are kept in %s until you adopt or delete them (docs/storage.md): %s", dir, teardown.JoinSome(ids))
 	}
 	return c
 }
@@ -120,7 +122,7 @@ func DescribeVolumes(ctx context.Context, c Config) string {
 			}
 		}
 		if names = append(names, snapshots...); len(names) > 0 {
-			parts = append(parts, joinSome(names)+" in "+dir)
+			parts = append(parts, teardown.JoinSome(names)+" in "+dir)
 		}
 	}
 	return strings.Join(parts, "; ")
@@ -137,9 +139,9 @@ func findClaimNames(ctx context.Context, c Config) map[string]string {
 	if err != nil {
 		return out
 	}
-	ctx, cancel := context.WithTimeout(ctx, statusWithin)
+	ctx, cancel := context.WithTimeout(ctx, roster.StatusWithin)
 	defer cancel()
-	all, err := client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{ResourceVersion: asOfAny})
+	all, err := client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{ResourceVersion: "0"}) // any replica may answer
 	if err != nil {
 		return out
 	}
