@@ -87,13 +87,13 @@ type Pool struct {
 
 	callsSent uint64 // sent so far; only findMissingPeers counts them
 
-	mu        sync.Mutex    // guards the fields below
-	machine   *view.Machine // stepped by Run alone
-	inbox     []view.Event  // events not stepped yet
-	peers     []member.Peer // the machine's peers, replaced as a whole
-	reachable []Member      // those of them that a notice may reach, likewise
-	misses    bool          // a peer on record is out of reach
-	changed   change.Signal // of peers
+	mu        sync.Mutex             // guards the fields below
+	machine   *view.Machine          // stepped by Run alone
+	inbox     []view.Event           // events not stepped yet
+	peers     []member.Peer          // the machine's peers, replaced as a whole
+	reachable []Member               // those of them that a notice may reach, likewise
+	misses    bool                   // a peer on record is out of reach
+	changed   change.Signal          // of peers
 	list      *memberlist.Memberlist // nil while Run does not run
 }
 

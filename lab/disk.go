@@ -68,13 +68,13 @@ func listLoops(setting, text string) (devices []string) {
 func detachLoop(device, file string) error {
 	dev, err := os.Open(device)
 	if err != nil {
-		return nil //nolint:nilerr // it is gone meanwhile
+		return nil // it is gone meanwhile
 	}
 	defer func() { _ = dev.Close() }() // only asked
 	var want unix.Stat_t
 	info, err := unix.IoctlLoopGetStatus64(int(dev.Fd()))
 	if err != nil || unix.Stat(file, &want) != nil || info.Inode != want.Ino || info.Device != want.Dev {
-		return nil //nolint:nilerr // it is another's, or gone meanwhile
+		return nil // it is another's, or gone meanwhile
 	}
 	if info.Flags&unix.LO_FLAGS_READ_ONLY == 0 {
 		for _, holder := range listLoops("ro", "1") { // the kubelet holds a pod's device by a second one on top of it
