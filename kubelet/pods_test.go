@@ -68,7 +68,10 @@ func TestPodWithoutItsConfigMapWaitsAndThenRuns(t *testing.T) {
 			LocalObjectReference: corev1.LocalObjectReference{Name: "late"},
 		}}}
 	}))
-	n.eventually("a", "waiting", func(p *corev1.Pod) bool { return waiting(p, "CreateContainerConfigError") })
+	waits := n.eventually("a", "waiting", func(p *corev1.Pod) bool { return waiting(p, "CreateContainerConfigError") })
+	if got, want := waits.Status.ContainerStatuses[0].State.Waiting.Message, `configmap "late" not found`; got != want {
+		t.Errorf("it waits with %q, want %q", got, want)
+	}
 	_, err := n.client.CoreV1().ConfigMaps("default").Create(t.Context(), &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Name: "late", Namespace: "default"}, Data: map[string]string{"KEY": "value"},
 	}, metav1.CreateOptions{})

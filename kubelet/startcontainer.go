@@ -30,13 +30,14 @@ func (w *podWorker) startContainer(ctx context.Context, pod *corev1.Pod, a lifec
 	if c == nil {
 		return refresh, &lifecycle.Failure{Action: a, Reason: lifecycle.ReasonConfigError, Message: "container is not in the spec"}
 	}
-	fail := func(reason, event string, err error) *lifecycle.Failure {
-		w.recordFailure(ctx, event, "Starting", err, c.Name)
+	fail := func(reason string, err error) *lifecycle.Failure {
+		w.recordFailure(ctx, "Failed", "Starting", prefixStartError(err), c.Name)
 		return &lifecycle.Failure{Action: a, Reason: reason, Message: cri.ErrorMessage(err)}
 	}
 	places, refresh, err := w.ensureVolumes(ctx, pod)
 	if err != nil {
-		return refresh, fail("", "FailedMount", err)
+		w.recordFailure(ctx, "FailedMount", "Starting", err, c.Name)
+		return refresh, &lifecycle.Failure{Action: a, Message: cri.ErrorMessage(err)}
 	}
 	img, f := w.ensureImage(ctx, pod, c, a)
 	if f != nil {
@@ -47,15 +48,15 @@ func (w *podWorker) startContainer(ctx context.Context, pod *corev1.Pod, a lifec
 	}
 	n, err := w.k.specNodeFor(pod)
 	if err != nil {
-		return refresh, fail(lifecycle.ReasonConfigError, "Failed", prefixStartError(err))
+		return refresh, fail(lifecycle.ReasonConfigError, err)
 	}
 	cfg, err := w.makeContainerConfig(ctx, pod, c, a, n, img, places)
 	if err != nil {
-		return refresh, fail(lifecycle.ReasonConfigError, "Failed", prefixStartError(err))
+		return refresh, fail(lifecycle.ReasonConfigError, err)
 	}
 	w.k.pinContainer(pod.UID, c.Name, cfg.Linux.Resources)
 	if err := w.preparePod(ctx, pod, n); err != nil {
-		return refresh, fail(lifecycle.ReasonCreateError, "Failed", prefixStartError(err))
+		return refresh, fail(lifecycle.ReasonCreateError, err)
 	}
 	if err := cmp.Or(w.waitUntilAllowed(ctx, pod), ctx.Err()); err != nil {
 		return refresh, &lifecycle.Failure{Action: a, Message: err.Error()}
@@ -71,7 +72,7 @@ func (w *podWorker) startContainer(ctx context.Context, pod *corev1.Pod, a lifec
 		PodSandboxId: a.ID, Config: cfg, SandboxConfig: spec.Sandbox(pod, n, 0),
 	})
 	if err != nil {
-		return refresh, fail(lifecycle.ReasonCreateError, "Failed", prefixStartError(errors.New(cri.ErrorMessage(err))))
+		return refresh, fail(lifecycle.ReasonCreateError, errors.New(cri.ErrorMessage(err)))
 	}
 	w.recordEvent(corev1.EventTypeNormal, "Created", "Starting", "Container created", c.Name)
 	hook := c.Lifecycle != nil && c.Lifecycle.PostStart != nil
@@ -80,7 +81,7 @@ func (w *podWorker) startContainer(ctx context.Context, pod *corev1.Pod, a lifec
 		defer w.setPostStartRunning(created.ContainerId, false)
 	}
 	if _, err := w.k.runtime.StartContainer(callCtx, &runtimeapi.StartContainerRequest{ContainerId: created.ContainerId}); err != nil {
-		return refresh, fail(lifecycle.ReasonRunError, "Failed", prefixStartError(errors.New(cri.ErrorMessage(err))))
+		return refresh, fail(lifecycle.ReasonRunError, errors.New(cri.ErrorMessage(err)))
 	}
 	w.recordStart(ctx, pod, c.Name, created.ContainerId, filepath.Join(n.PodLogDir(pod), cfg.LogPath))
 	if !hook {

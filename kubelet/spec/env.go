@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"skein.dev/skein/api/clusterset"
 )
@@ -94,7 +95,7 @@ func (e *Env) addEnvFrom(ctx context.Context, in EnvInput) error {
 				continue
 			}
 			if err != nil {
-				return fmt.Errorf("configmap %q: %w", from.ConfigMapRef.Name, err)
+				return describeReadError("configmap", from.ConfigMapRef.Name, err)
 			}
 			data = cm.Data
 		case from.SecretRef != nil:
@@ -103,7 +104,7 @@ func (e *Env) addEnvFrom(ctx context.Context, in EnvInput) error {
 				continue
 			}
 			if err != nil {
-				return fmt.Errorf("secret %q: %w", from.SecretRef.Name, err)
+				return describeReadError("secret", from.SecretRef.Name, err)
 			}
 			for k, b := range s.Data {
 				data[k] = string(b)
@@ -140,7 +141,7 @@ func (in EnvInput) resolveVar(ctx context.Context, v *corev1.EnvVar, known map[s
 		ref := src.ConfigMapKeyRef
 		cm, err := in.Objects.ConfigMap(ctx, in.Pod.Namespace, ref.Name)
 		if err != nil {
-			return "", isOptionalMissing(err, ref.Optional), errorUnless(isOptionalMissing(err, ref.Optional), fmt.Errorf("configmap %q: %w", ref.Name, err))
+			return "", isOptionalMissing(err, ref.Optional), errorUnless(isOptionalMissing(err, ref.Optional), describeReadError("configmap", ref.Name, err))
 		}
 		s, ok := cm.Data[ref.Key]
 		if !ok {
@@ -152,7 +153,7 @@ func (in EnvInput) resolveVar(ctx context.Context, v *corev1.EnvVar, known map[s
 		ref := src.SecretKeyRef
 		sec, err := in.Objects.Secret(ctx, in.Pod.Namespace, ref.Name)
 		if err != nil {
-			return "", isOptionalMissing(err, ref.Optional), errorUnless(isOptionalMissing(err, ref.Optional), fmt.Errorf("secret %q: %w", ref.Name, err))
+			return "", isOptionalMissing(err, ref.Optional), errorUnless(isOptionalMissing(err, ref.Optional), describeReadError("secret", ref.Name, err))
 		}
 		b, ok := sec.Data[ref.Key]
 		if !ok {
@@ -166,6 +167,14 @@ func (in EnvInput) resolveVar(ctx context.Context, v *corev1.EnvVar, known map[s
 		err = fmt.Errorf("variable %s has a source that this kubelet does not know", v.Name)
 	}
 	return value, false, err
+}
+
+// describeReadError names the object that could not be read. A missing one is reported in upstream's words.
+func describeReadError(kind, name string, err error) error {
+	if apierrors.IsNotFound(err) {
+		return apierrors.NewNotFound(schema.GroupResource{Resource: kind}, name)
+	}
+	return fmt.Errorf("%s %q: %w", kind, name, err)
 }
 
 // errorUnless returns nil if ok, otherwise err.
