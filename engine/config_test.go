@@ -103,7 +103,7 @@ func TestNewRefusesWhatCannotWork(t *testing.T) {
 		want string
 	}{
 		"relative data directory":       {engine.Config{DataDir: "data", StateDir: "/run/x"}, "absolute"},
-		"state directory for sockets":   {engine.Config{DataDir: "/d", StateDir: "/" + strings.Repeat("x", 40)}, "room for 40"},
+		"state directory for sockets":   {engine.Config{DataDir: "/d", StateDir: "/" + strings.Repeat("x", 40)}, "allow only 40"},
 		"endpoint that is no unix path": {engine.Config{Endpoint: "tcp://1.2.3.4:5"}, "unix://"},
 	} {
 		t.Run(name, func(t *testing.T) {
