@@ -42,7 +42,7 @@ func (p *peer) makeRoster(context.Context) error {
 		Client: p.peers, Store: p.store, Gossip: p.pool, Gate: p.gate, Network: p.feed,
 		Forget: fence.Losses{Store: p.store}.ForgetLoss, Log: p.log.With("component", "membership"),
 		Save: func(all []*v1alpha1.Peer) error {
-			err := p.standing.SaveSeeds(all, p.store.Verified())
+			err := p.standing.SaveSeeds(all, p.store.Verified)
 			if p.fencing == nil {
 				return err
 			}

@@ -85,7 +85,7 @@ func BeginClassChange(ctx context.Context, req ClassRequest) (_ *ClassChange, er
 		}
 	}()
 	if worker {
-		if x.helpers, err = leave.CheckDemotion(ctx, x.config.Machine, x.config.Volumes()); err != nil {
+		if x.helpers, err = leave.CheckDemotion(ctx, x.config.Machine, x.config.Volumes); err != nil {
 			return nil, err
 		}
 	}

@@ -27,7 +27,7 @@ func (h *Helpers) Ask(ctx context.Context, step func(context.Context, kubernetes
 // CheckDemotion returns why a full peer must stay one: the cluster would lose its state, its
 // quorum or volumes. Else it returns the other full peers, to ask them for help. onDisk
 // describes the volumes in the machine's directories, "" if it has none.
-func CheckDemotion(ctx context.Context, c datadir.Machine, onDisk string) (*Helpers, error) {
+func CheckDemotion(ctx context.Context, c datadir.Machine, onDisk func() string) (*Helpers, error) {
 	if c.APIOnly {
 		return nil, fmt.Errorf("%s runs no pods, and a worker does nothing else", c.Name)
 	}
@@ -85,7 +85,7 @@ func judgeDemotion(m *status.Mesh, name string) error {
 }
 
 // checkNoVolumes refuses a peer with volumes on its disk: a worker has no driver for them.
-func checkNoVolumes(ctx context.Context, client kubernetes.Interface, node, onDisk string) error {
+func checkNoVolumes(ctx context.Context, client kubernetes.Interface, node string, onDisk func() string) error {
 	all, err := client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list volumes: %w", err)
@@ -101,8 +101,8 @@ func checkNoVolumes(ctx context.Context, client kubernetes.Interface, node, onDi
 			names = append(names, pv.Name)
 		}
 	}
-	if onDisk != "" && len(names) == 0 {
-		names = append(names, onDisk)
+	if found := onDisk(); found != "" && len(names) == 0 {
+		names = append(names, found)
 	}
 	if len(names) == 0 {
 		return nil

@@ -166,7 +166,7 @@ func recordServer(ctx context.Context, peers roster.Client, name string, id memb
 
 // SaveSeeds saves the addresses of the other peers for the next start. Once the mesh works with this peer
 // as the server it is, which takes a verified replica to know, it need not become another one.
-func (m *Member) SaveSeeds(all []*v1alpha1.Peer, verified bool) error {
+func (m *Member) SaveSeeds(all []*v1alpha1.Peer, isVerified func() bool) error {
 	return m.Own.Change(func(r *datadir.Record) bool {
 		before := *r
 		r.Seeds = nil
@@ -176,7 +176,7 @@ func (m *Member) SaveSeeds(all []*v1alpha1.Peer, verified bool) error {
 			}
 			if one.Name != string(r.Name) {
 				r.Seeds = append(r.Seeds, roster.AddressOf(*one))
-			} else if one.Spec.ServerID == string(r.ServerID) && verified {
+			} else if one.Spec.ServerID == string(r.ServerID) && isVerified() {
 				r.Next = ""
 			}
 		}

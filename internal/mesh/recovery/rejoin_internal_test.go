@@ -37,11 +37,11 @@ func TestThatAPeerMustBecomeAnotherServerIsKeptUntilTheMeshWorksWithIt(t *testin
 	}
 	own := &v1alpha1.Peer{Spec: v1alpha1.PeerSpec{ServerID: "another"}}
 	own.Name = "a"
-	if err := p.SaveSeeds([]*v1alpha1.Peer{own}, true); err != nil || next() != id {
+	if err := p.SaveSeeds([]*v1alpha1.Peer{own}, func() bool { return true }); err != nil || next() != id {
 		t.Errorf("it forgot that the mesh has another server on record: %v", err)
 	}
 	own.Spec.ServerID = "old"
-	if err := p.SaveSeeds([]*v1alpha1.Peer{own}, true); err != nil || next() != "" {
+	if err := p.SaveSeeds([]*v1alpha1.Peer{own}, func() bool { return true }); err != nil || next() != "" {
 		t.Errorf("it would leave a server that the mesh works with: %v", err)
 	}
 }

@@ -160,7 +160,8 @@ func (m *Roster) publishRecords(ctx context.Context) bool {
 	if _, ok := fingerprints[m.config.Store.ServerID()]; ok {
 		m.wasRecorded.Store(true)
 	}
-	m.config.Gate.setKnownFingerprints(fingerprints, func(id member.ServerID) (string, error) { return lookUpFingerprint(ctx, m.config.Client, id) })
+	lookups := context.WithoutCancel(ctx) // the gate outlives Run, and admits when a lookup fails
+	m.config.Gate.setKnownFingerprints(fingerprints, func(id member.ServerID) (string, error) { return lookUpFingerprint(lookups, m.config.Client, id) })
 	m.config.Gate.setWorkerKeys(workers) // before the disk: a worker that has left would register its Node again
 	forgot := m.config.Save(peers)
 	if forgot != nil {
