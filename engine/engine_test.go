@@ -39,7 +39,7 @@ func newNode(t *testing.T) *node {
 	if os.Getuid() != 0 {
 		t.Skip("containers need root")
 	}
-	if _, err := programs.Read(programs.Runc); errors.Is(err, programs.ErrNotBuilt) {
+	if _, err := programs.Read(programs.Pause); errors.Is(err, programs.ErrNotBuilt) {
 		t.Skip("no static programs; run: make programs")
 	}
 	dir, err := os.MkdirTemp("/tmp", "sk-eng-") //nolint:usetesting // t.TempDir is too long a path for a socket
@@ -54,6 +54,8 @@ func newNode(t *testing.T) *node {
 		CNIBinDirs: []string{filepath.Join(dir, "cni")},
 	})
 	must(t, err)
+	// Unpacking takes many seconds under the race detector. Prepare checks these copies, and adds what is missing.
+	_ = os.CopyFS(n.engine.ProgramsDir(), os.DirFS("../build/programs"))
 	must(t, n.engine.Prepare(t.Context()))
 	self, err := os.Executable()
 	must(t, err)

@@ -103,7 +103,7 @@ runtimes.absent.runtime_type = "io.containerd.absent.v1"`,
 			t.Errorf("the handler's program has not started the container: %s, %v", said, err)
 		}
 		must(t, os.Remove(filepath.Join(dir, "10-second.toml")))
-		if problems := n.applyDropIns(t, false, true); !strings.Contains(problems, "handler second stays") {
+		if problems := n.applyDropIns(t, false, true); !strings.Contains(problems, "handler second is left unchanged") {
 			t.Errorf("the problems are %q", problems)
 		}
 		n.stop(t, unix.SIGKILL)

@@ -125,7 +125,7 @@ func needs(tb testing.TB) {
 	if os.Geteuid() != 0 {
 		tb.Skip("containers need root")
 	}
-	if _, err := programs.Read(programs.Runc); errors.Is(err, programs.ErrNotBuilt) {
+	if _, err := programs.Read(programs.Pause); errors.Is(err, programs.ErrNotBuilt) {
 		tb.Skip("no static programs; run: make programs")
 	}
 	if _, err := os.Stat(busybox); err != nil {
@@ -155,6 +155,8 @@ func (n *node) openEngine() {
 		DataDir: filepath.Join(dir, "data"), StateDir: filepath.Join(dir, "s"), CNIBinDirs: []string{filepath.Join(dir, "cni")},
 	})
 	must(t, err)
+	// Unpacking takes many seconds under the race detector. Prepare checks these copies, and adds what is missing.
+	_ = os.CopyFS(n.engine.ProgramsDir(), os.DirFS("../../build/programs"))
 	must(t, n.engine.Prepare(t.Context()))
 	self, err := os.Executable()
 	must(t, err)
