@@ -201,7 +201,7 @@ func TestALinkNeedsANameAndRangesOfItsOwn(t *testing.T) {
 		{"north", "10.246.0.0/16", ""},
 		{"east", "10.246.0.0/16", "the name of this cluster"},
 		{"west", "10.246.0.0/16", "a link with that name already exists"},
-		{"north", "10.244.8.0/24", "this cluster uses 10.244.0.0/16"},
+		{"north", "10.244.8.0/24", "overlaps 10.244.0.0/16 in this cluster"},
 		{"north", "10.245.0.0/20", "overlaps that of west"},
 		{"north", "0.0.0.0/0", "not a valid pod CIDR"},
 		{"north", "169.0.0.0/8", "not a valid pod CIDR"},
