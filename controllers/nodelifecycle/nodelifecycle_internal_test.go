@@ -13,10 +13,13 @@ import (
 func TestAPeerThatDiesWakesOnlyItsNodeAmongTenThousand(t *testing.T) {
 	for _, size := range []int{10, 10000} {
 		names := make([]member.Name, size)
+		peers := make([]member.Peer, size)
 		for i := range names {
 			names[i] = member.Name(fmt.Sprintf("p%05d", i))
+			peers[i] = member.Peer{Name: names[i], State: member.Alive}
 		}
-		view := membertest.New(names...)
+		view := membertest.New()
+		view.Set(peers...) // New would sort them once for each
 		were := slices.Clone(view.Peers())
 		view.SetState(names[7], member.Dead)
 		if got := listConcerned(were, view.Peers(), time.Now()); !slices.Equal(got, names[7:8]) {
