@@ -101,7 +101,8 @@ func TestABadKeyOfCorednsCustomIsNamedAndHarmsNoOther(t *testing.T) {
 		"a.example {\n forward . 127.0.0.1:1 { force_tcp }\n}":  `"force_tcp"`,
 		"a.example {\n forward example.org 127.0.0.1:1\n}":      "no domain of its server block",
 		"a.example {\n kubernetes a.example { pods verified }}": `has no "}"`,
-		"} { \x00 \" {":    "unexpected",
+		"} { \" {":         "unexpected",
+		"a.example {\x00}": "NUL byte",
 		"\xff\xfe\x00\x00": "UTF-32",
 	} {
 		s := start(t, true, machine.config(), append(cluster(), custom(map[string]string{
