@@ -89,10 +89,7 @@ func (w *podWorker) startContainer(ctx context.Context, pod *corev1.Pod, a lifec
 	}
 	if err := w.runHook(ctx, pod, c, created.ContainerId, c.Lifecycle.PostStart, time.Hour); err != nil {
 		w.recordFailure(ctx, "FailedPostStartHook", "Starting", fmt.Errorf("PostStartHook failed: %w", err), c.Name)
-		grace := 30 * time.Second
-		if g := pod.Spec.TerminationGracePeriodSeconds; g != nil {
-			grace = time.Duration(*g) * time.Second
-		}
+		grace := time.Duration(*cmp.Or(pod.Spec.TerminationGracePeriodSeconds, new(int64(30)))) * time.Second
 		if f := w.killContainer(ctx, pod, lifecycle.Action{Op: lifecycle.Kill, ID: created.ContainerId, Name: c.Name, Grace: grace, Why: "FailedPostStartHook"}); f != nil {
 			return refresh, f
 		}
