@@ -264,7 +264,7 @@ func TestPeerRestartedAloneHasItsState(t *testing.T) {
 			t.Error("verified without quorum")
 		}
 		m.startPeer(0)
-		m.waitForAgreement()
+		m.put(t, 1, "/after", "v") // two replicas can agree before the new leader has committed anything
 		if got := s.Local().Count("/k/", ""); got != 50 {
 			t.Errorf("%d of 50 keys with quorum", got)
 		}
