@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// portChooser finds free loopback ports. Until release, no other lab chooses the same ones, although
+// portChooser finds free loopback ports. Until releaseClaims, no other lab chooses the same ones, although
 // nothing listens on them yet.
 //
 // A claim is an abstract Unix socket that is named after the port. Like the port, it belongs to the
@@ -16,24 +16,24 @@ type portChooser struct {
 	claims []net.Listener
 }
 
-// choose returns the preferred port, or another if that one is taken. The kernel's choice comes
+// choosePort returns the preferred port, or another if that one is taken. The kernel's choice comes
 // last, because any connection may get that port before the forwarder listens.
-func (c *portChooser) choose(ctx context.Context, preferred int) (int, error) {
+func (c *portChooser) choosePort(ctx context.Context, preferred int) (int, error) {
 	for _, port := range []int{preferred, preferred + 1000, preferred + 2000, preferred + 3000} {
 		// The claim comes first: a probe would disturb the lab that is about to listen on the port.
-		if c.claim(ctx, port) && probePort(ctx, port) != 0 {
+		if c.claimPort(ctx, port) && probePort(ctx, port) != 0 {
 			return port, nil
 		}
 	}
 	for range 10 {
-		if port := probePort(ctx, 0); port != 0 && c.claim(ctx, port) {
+		if port := probePort(ctx, 0); port != 0 && c.claimPort(ctx, port) {
 			return port, nil
 		}
 	}
 	return 0, errors.New("find a free port: none is available on loopback")
 }
 
-func (c *portChooser) claim(ctx context.Context, port int) bool {
+func (c *portChooser) claimPort(ctx context.Context, port int) bool {
 	var lc net.ListenConfig
 	ln, err := lc.Listen(ctx, "unix", "@skein-lab-port-"+strconv.Itoa(port))
 	if err == nil {
@@ -42,8 +42,8 @@ func (c *portChooser) claim(ctx context.Context, port int) bool {
 	return err == nil
 }
 
-// release gives up all claims.
-func (c *portChooser) release() {
+// releaseClaims gives up all claims.
+func (c *portChooser) releaseClaims() {
 	for _, ln := range c.claims {
 		_ = ln.Close() // nobody has connected
 	}

@@ -65,7 +65,7 @@ func (l *Lab) Up(ctx context.Context, m Mesh) error {
 			}
 		}
 		ports := &portChooser{}
-		defer ports.release()
+		defer ports.releaseClaims()
 		if err := l.planPeers(ctx, s, m, ports); err != nil {
 			return err
 		}
@@ -101,12 +101,12 @@ func (l *Lab) planPeers(ctx context.Context, s *state, m Mesh, ports *portChoose
 	}
 	var err error
 	if s.Any == 0 {
-		if s.Any, err = ports.choose(ctx, 16443); err != nil {
+		if s.Any, err = ports.choosePort(ctx, 16443); err != nil {
 			return err
 		}
 	}
 	choosePort := func(number int) func(int) (int, error) {
-		return func(base int) (int, error) { return ports.choose(ctx, base+number) }
+		return func(base int) (int, error) { return ports.choosePort(ctx, base+number) }
 	}
 	for i := 0; full < m.Peers; i++ {
 		added, err := l.planPeer(s, Peer{Name: "p" + strconv.Itoa(i+1), Address: s.peerAddress(i), Settings: m.Settings}, choosePort(i+1))
