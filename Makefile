@@ -105,7 +105,7 @@ chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED
 chaos-load: build images ## pods and clients that take all CPU, disk and memory of three peers, for MINUTES=30
 	$(AS_BUILT) $(GO) run ./tests/chaos -load -peers 3 -minutes $(or $(MINUTES),30)
 
-# On two cores they take many hours; docs/conformance.md has the result of each.
+# On two cores they take many hours; docs/reference/conformance.md has the result of each.
 PARTS ?= sim test-vm docs-test oracle clients ecosystem gateway ingress-oracle clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
 	conformance-dra chaos chaos-load browser browser-large test-packages test-upgrade test-vagrant test-provisioning nightly-tests
 

@@ -11,7 +11,7 @@ import (
 
 // A promise is worth what its test is.
 func TestEachPromiseNamesATestThatExists(t *testing.T) {
-	promises, err := os.ReadFile("docs/guarantees.md")
+	promises, err := os.ReadFile("docs/reference/guarantees.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,6 +36,6 @@ func TestEachPromiseNamesATestThatExists(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name := range missing {
-		t.Errorf("docs/guarantees.md names %s, which does not exist", name)
+		t.Errorf("docs/reference/guarantees.md names %s, which does not exist", name)
 	}
 }

@@ -17,11 +17,11 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write docs/metrics.md anew")
+var update = flag.Bool("update", false, "write docs/reference/metrics.md anew")
 
 const metricsHead = `# Metrics
 
-Made of the code by ` + "`go test . -update`" + `. [Where each is served](monitoring.md#for-a-prometheus-of-your-own). The API server has those of
+Made of the code by ` + "`go test . -update`" + `. [Where each is served](../operate/monitoring.md#for-a-prometheus-of-your-own). The API server has those of
 Kubernetes' library besides, as apiserver_request_total; all have those of Go's runtime and of the process.
 `
 
@@ -61,10 +61,10 @@ func TestTheReferenceOfMetricsIsThatOfTheCode(t *testing.T) {
 		}
 	}
 	if *update {
-		err = os.WriteFile("docs/metrics.md", []byte(page), 0o644)
+		err = os.WriteFile("docs/reference/metrics.md", []byte(page), 0o644)
 	}
-	if have, _ := os.ReadFile("docs/metrics.md"); string(have) != page {
-		t.Errorf("docs/metrics.md is not what the code says: `go test . -update` (%v)", err)
+	if have, _ := os.ReadFile("docs/reference/metrics.md"); string(have) != page {
+		t.Errorf("docs/reference/metrics.md is not what the code says: `go test . -update` (%v)", err)
 	}
 }
 

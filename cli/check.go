@@ -70,7 +70,7 @@ func newCheck(c Config) *cobra.Command {
 			return c.printFindings(out, checkHardening(p.config, p.file))
 		},
 	}
-	cmd.Flags().BoolVar(&cis, "cis", false, "compare the peer's settings and files with the CIS Kubernetes Benchmark instead (docs/security.md)")
+	cmd.Flags().BoolVar(&cis, "cis", false, "compare the peer's settings and files with the CIS Kubernetes Benchmark instead (docs/operate/security.md)")
 	out.addFlag(cmd.Flags())
 	p.addFlags(cmd.Flags())
 	_ = cmd.Flags().MarkHidden("detach")

@@ -15,7 +15,7 @@ import (
 	"skein.dev/skein/daemon"
 )
 
-// newManual makes the hidden command that writes the man page and docs/reference.md.
+// newManual makes the hidden command that writes the man page and docs/reference/cli.md.
 func newManual(c Config) *cobra.Command {
 	return &cobra.Command{
 		Use: "manual man|markdown", Short: "Print the reference for Skein's own commands and their flags", Hidden: true,

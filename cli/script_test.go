@@ -54,7 +54,7 @@ func TestCommands(t *testing.T) {
 					e.Setenv(name, value)
 				}
 			case "script-check":
-				reference, err := filepath.Abs("../docs/reference.md")
+				reference, err := filepath.Abs("../docs/reference/cli.md")
 				e.Setenv("REFERENCE", reference)
 				return err
 			case "script-logs":

@@ -47,7 +47,7 @@ func ParseOptions(list []string) (*Options, error) {
 		flag, value, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
 		set, ok := setters[flag]
 		if !ok {
-			return nil, hint.Add(fmt.Errorf("%s: %s", flag, explainRefusal(flag)), "leave it out; docs/controllers.md lists the options")
+			return nil, hint.Add(fmt.Errorf("%s: %s", flag, explainRefusal(flag)), "leave it out; docs/reference/controllers.md lists the options")
 		}
 		if err := set(value); err != nil {
 			return nil, fmt.Errorf("%s=%s: %w", flag, value, err)

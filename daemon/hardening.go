@@ -25,7 +25,7 @@ type Control struct {
 }
 
 // CheckHardening compares a peer's settings and files with the rules that a setting can break.
-// docs/security.md has those that always hold, and those that are about what is in the cluster.
+// docs/operate/security.md has those that always hold, and those that are about what is in the cluster.
 func CheckHardening(c Config, configFile string) []Control {
 	keeps := func(ok bool, remedy string) string {
 		if ok {

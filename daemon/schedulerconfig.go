@@ -31,7 +31,7 @@ func (c *Config) readSchedulerFile() (string, error) {
 		return "", fmt.Errorf("scheduler-config: %w", err)
 	}
 	if err := checkSchedulerConfig(string(raw)); err != nil {
-		return "", hint.Add(fmt.Errorf("scheduler-config %s: %w", c.SchedulerConfig, err), "docs/scheduling.md lists the fields that are followed")
+		return "", hint.Add(fmt.Errorf("scheduler-config %s: %w", c.SchedulerConfig, err), "docs/guides/scheduling.md lists the fields that are followed")
 	}
 	return string(raw), nil
 }

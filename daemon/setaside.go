@@ -67,7 +67,7 @@ func describeSetAside(folders []string, dataDir string, now time.Time) corev1.No
 	}
 	if len(folders) > 0 {
 		c.Status, c.Reason = corev1.ConditionTrue, "KeptForSomeDays"
-		c.Message = fmt.Sprintf("earlier stores or keys are set aside in %s, and are deleted unless you move them away (docs/recovery.md): %s", dataDir, teardown.JoinSome(folders))
+		c.Message = fmt.Sprintf("earlier stores or keys are set aside in %s, and are deleted unless you move them away (docs/operate/recovery.md): %s", dataDir, teardown.JoinSome(folders))
 	}
 	return c
 }

@@ -65,7 +65,7 @@ func describeThinSpace(s localdisk.ThinSpace, dir string, now time.Time) corev1.
 		c.Reason, c.Message = status.VolumesFull, fmt.Sprintf("the disk of %s has no room left for thin volumes: their pods cannot write more", dir)
 	default:
 		c.Reason = "VolumesNearlyFull"
-		c.Message = fmt.Sprintf("the disk of %s has less than %d GiB left for thin volumes: make room before their pods' writes fail (docs/storage.md)", dir, s.Room>>30+1)
+		c.Message = fmt.Sprintf("the disk of %s has less than %d GiB left for thin volumes: make room before their pods' writes fail (docs/guides/storage.md)", dir, s.Room>>30+1)
 	}
 	return c
 }
@@ -98,7 +98,7 @@ func describeOrphans(ids []string, dir string, now time.Time) corev1.NodeConditi
 	}
 	if len(ids) > 0 {
 		c.Status, c.Reason = corev1.ConditionTrue, "NoPersistentVolume"
-		c.Message = fmt.Sprintf("volumes without a PersistentVolume are kept in %s until you adopt or delete them (docs/storage.md): %s", dir, teardown.JoinSome(ids))
+		c.Message = fmt.Sprintf("volumes without a PersistentVolume are kept in %s until you adopt or delete them (docs/guides/storage.md): %s", dir, teardown.JoinSome(ids))
 	}
 	return c
 }

@@ -1,5 +1,5 @@
 // Package logs keeps the logs of pods, deleted ones too, events and audit lines, and searches those
-// of all machines (docs/logs.md). A [Recorder] runs on each machine that has pods, a [Searcher] on
+// of all machines (docs/operate/logs.md). A [Recorder] runs on each machine that has pods, a [Searcher] on
 // each full peer.
 //
 // Its invariant: a worker is believed only about the containers of its own node, and within bounds.

@@ -5,8 +5,8 @@ VERSUS := build/versus
 
 .PHONY: versus
 
-versus: build images $(addprefix $(VERSUS)/,etcd kube-apiserver kube-controller-manager kube-scheduler) ## upstream and Skein in turn, into docs/performance.md (20 minutes) [VERSUS_FLAGS=-h]
-	$(AS_BUILT) $(GO) run ./tests/bench versus $(or $(VERSUS_FLAGS),-page docs/performance.md)
+versus: build images $(addprefix $(VERSUS)/,etcd kube-apiserver kube-controller-manager kube-scheduler) ## upstream and Skein in turn, into docs/reference/performance.md (20 minutes) [VERSUS_FLAGS=-h]
+	$(AS_BUILT) $(GO) run ./tests/bench versus $(or $(VERSUS_FLAGS),-page docs/reference/performance.md)
 
 $(VERSUS)/kube-%: tests/conformance/go.mod
 	$(KUBE_BUILD) build -trimpath -ldflags '$(KUBE_LDFLAGS)' -o $(abspath $@) k8s.io/kubernetes/cmd/kube-$*

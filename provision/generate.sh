@@ -28,4 +28,4 @@ tool openapi-gen --go-header-file /dev/null -r /dev/null \
 	--output-file zz_generated.openapi.go --output-model-name-file zz_generated.model_name.go \
 	"${served[@]}" "${groups[@]}"
 
-go run ./cmd/skein manual markdown >docs/reference.md
+go run ./cmd/skein manual markdown >docs/reference/cli.md

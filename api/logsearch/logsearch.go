@@ -1,4 +1,4 @@
-// Package logsearch is the API by which clients search the logs of all machines (docs/logs.md).
+// Package logsearch is the API by which clients search the logs of all machines (docs/operate/logs.md).
 //
 // Its invariant: a result has only lines that its caller may read.
 package logsearch

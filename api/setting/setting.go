@@ -67,7 +67,7 @@ type definition struct {
 
 func listDefinitions() []definition {
 	return []definition{{
-		// Beyond twenty the store's leader spends a tenth of a core on them: docs/guarantees.md.
+		// Beyond twenty the store's leader spends a tenth of a core on them: docs/reference/guarantees.md.
 		Setting{Name: FullPeers, Default: "20", Meaning: "from so many full peers on, machines that join become workers: 1 or more"},
 		isPositive,
 	}, {

@@ -1,5 +1,5 @@
 // Package rpc carries the interface of k8s.io/cloud-provider over gRPC, so that a provider can be a
-// program of its own: [Serve] offers one, [Dial] uses it. docs/clouds.md has the protocol.
+// program of its own: [Serve] offers one, [Dial] uses it. docs/guides/clouds.md has the protocol.
 //
 // Its invariant: a reply that lacks its answer is an error. It never reads as "the machine is gone",
 // on which the machine's Node would be deleted.

@@ -1,4 +1,4 @@
-# With these four files in /etc/skein, mode 0600, a peer passes `skein check --cis`. Read docs/security.md
+# With these four files in /etc/skein, mode 0600, a peer passes `skein check --cis`. Read docs/operate/security.md
 # first: images that are in no registry do not run any more.
 authentication-config: /etc/skein/authentication.yaml
 admission-control-config-file: /etc/skein/admission.yaml

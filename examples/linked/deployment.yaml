@@ -1,4 +1,4 @@
-# Apply it in east alone: four pods run there, and two in west. See docs/clusters.md.
+# Apply it in east alone: four pods run there, and two in west. See docs/guides/multi-cluster.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

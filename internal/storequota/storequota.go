@@ -20,7 +20,7 @@ const (
 	// The bounds of the default. Each snapshot writes the whole store, and each start reads it.
 	leastDefault, mostDefault = 128 << 20, 8 << 30
 	// podSurcharge stands for what the scheduler and the controllers keep of a pod: with it a pod
-	// takes about memoryShare times what it counts (docs/performance.md).
+	// takes about memoryShare times what it counts (docs/reference/performance.md).
 	podSurcharge = 4 << 10
 	// memoryAge is for how long the memory of the peers is not looked up again.
 	memoryAge = 5 * time.Second

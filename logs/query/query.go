@@ -41,7 +41,7 @@ type Query struct {
 	Node      string           `json:"node,omitempty"`
 	Selector  string           `json:"selector,omitempty"` // of Kubernetes, on the pod's labels
 	Matchers  []Condition      `json:"matchers,omitempty"` // on the stream's flat labels
-	Words     string           `json:"words,omitempty"`    // docs/logs.md has the syntax
+	Words     string           `json:"words,omitempty"`    // docs/operate/logs.md has the syntax
 	Filters   []Condition      `json:"filters,omitempty"`  // on the text
 
 	// Since and Until are in nanoseconds since 1970; Until is excluded.

@@ -1,5 +1,5 @@
 // Command chaos has a lab of peers suffer one fault after the other while clients use it, and
-// checks that all they saw fits what is promised (docs/guarantees.md): `make chaos`.
+// checks that all they saw fits what is promised (docs/reference/guarantees.md): `make chaos`.
 // With -load it keeps all peers busy instead: `make chaos-load`.
 //
 // Its invariant: the seed alone decides which faults come, on whom and for how long.

@@ -49,7 +49,7 @@ type faultKind struct {
 	begin, end []string
 	each       bool // the verbs take one peer at a time
 	// suspends is set if a machine does not notice that time passes. What it writes as it wakes
-	// up only its storage could refuse (docs/guarantees.md).
+	// up only its storage could refuse (docs/reference/guarantees.md).
 	suspends bool
 }
 

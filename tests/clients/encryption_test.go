@@ -151,7 +151,7 @@ func (s *sealed) anew() {
 	s.run(p.kubeconfig, "replace", "-f", file)
 }
 
-// TestEncryptionKeysAreReplacedWithoutLoss follows docs/apiserver.md through
+// TestEncryptionKeysAreReplacedWithoutLoss follows docs/reference/apiserver.md through
 // four ways of encrypting, on two peers that keep running.
 func TestEncryptionKeysAreReplacedWithoutLoss(t *testing.T) {
 	if *skein == "" {

@@ -97,7 +97,7 @@ func listJSONFields(t *testing.T) (names []string) {
 // listMetrics reads the reference, which a test of the root package holds against the code.
 func listMetrics(t *testing.T) (names []string) {
 	t.Helper()
-	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z0-9_]+)`").FindAllStringSubmatch(readFile(t, root+"/docs/metrics.md"), -1) {
+	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z0-9_]+)`").FindAllStringSubmatch(readFile(t, root+"/docs/reference/metrics.md"), -1) {
 		names = append(names, "metric "+m[1])
 	}
 	return names

@@ -32,7 +32,7 @@ func TestThePagesHelpAfterAccidents(t *testing.T) {
 		m.run(fmt.Sprintf("echo %s | skein join %s --token-file - --detach", first.run("skein token create --quiet"), first.address))
 		first.await(isHealthy)
 	}
-	first.run(strings.ReplaceAll(readIndented(t, "network.md", "skein up --detach --vip"), "192.0.2.10", vip))
+	first.run(strings.ReplaceAll(readIndented(t, "guides/network.md", "skein up --detach --vip"), "192.0.2.10", vip))
 	spare.await("curl -fk https://" + vip + ":6443/readyz")
 	join(all[1])
 	join(stolen)
@@ -41,9 +41,9 @@ func TestThePagesHelpAfterAccidents(t *testing.T) {
 	t.Log("a machine with a volume is stolen")
 	stolen.cutPower()
 	first.await("skein get node m3 | grep NotReady")
-	first.run(strings.ReplaceAll(readIndented(t, "keys.md", "skein remove"), "node3", stolen.name))
+	first.run(strings.ReplaceAll(readIndented(t, "operate/keys.md", "skein remove"), "node3", stolen.name))
 	first.await("skein describe pod db-0 | grep -F \"didn't match PersistentVolume's node affinity\"")
-	first.run(readIndented(t, "storage.md", "skein delete pvc"))
+	first.run(readIndented(t, "guides/storage.md", "skein delete pvc"))
 	first.await("skein exec db-0 -- touch /data/new")
 
 	t.Log("two of three burn")
@@ -52,13 +52,13 @@ func TestThePagesHelpAfterAccidents(t *testing.T) {
 	all[1].cutPower()
 	spare.cutPower()
 	first.await("skein status | grep 'nothing can be written'")
-	first.run("set +e\n" + readIndented(t, "recovery.md", "skein recover")) // the first only asks
+	first.run("set +e\n" + readIndented(t, "operate/recovery.md", "skein recover")) // the first only asks
 	first.run("skein apply -f skein/examples/hello/; skein snapshot key >backup.key; skein snapshot save monday --key-file backup.key")
 
 	t.Log("and so does the last")
 	first.cutPower()
 	spare.boot()
 	spare.receive("/root", first.root+"/root/monday "+first.root+"/root/backup.key")
-	spare.run("skein reset --yes --force\n" + readIndented(t, "recovery.md", "skein snapshot restore") + "\n" + importImages)
+	spare.run("skein reset --yes --force\n" + readIndented(t, "operate/recovery.md", "skein snapshot restore") + "\n" + importImages)
 	spare.await("curl -fm 2 http://$(skein get service hello -o jsonpath={.spec.clusterIP})")
 }

@@ -16,7 +16,7 @@ func TestTheFirstPageWorksOnAStockServerAndSurvivesAReboot(t *testing.T) {
 	}
 	const bundle = "/skein-amd64.airgap.tar"
 	m := vm.NewNetwork(t).Boot(t, vm.Spec{Files: vm.Files{"/root" + bundle: {From: release(t, "HEAD") + bundle}}})
-	page := readCommands(t, "start.md")
+	page := readCommands(t, "quickstart.md")
 	last := len(page) - 1 // it takes all away
 	for _, block := range page[:last] {
 		m.Run(block)

@@ -41,7 +41,7 @@ func readCommands(t *testing.T, page string) (blocks []string) {
 func TestTheFirstPageWorksOnAFreshDebian(t *testing.T) { runPages(t) }
 
 func TestThePagesWorkOnAFreshDebian(t *testing.T) {
-	runPages(t, "network.md", "storage.md", "recovery.md", "logs.md", "keys.md", "security.md")
+	runPages(t, "guides/network.md", "guides/storage.md", "operate/recovery.md", "operate/logs.md", "operate/keys.md", "operate/security.md")
 }
 
 // runPages runs the first page, and before its last step, which takes all away, the others.
@@ -51,7 +51,7 @@ func runPages(t *testing.T, others ...string) {
 	m := bootMachines(t, 1)[0]
 	m.receive("/root", from+"/skein-"+runtime.GOARCH+".airgap.tar")
 	m.receive("/root/examples/cis", "examples/cis/*")
-	first := readCommands(t, "start.md")
+	first := readCommands(t, "quickstart.md")
 	blocks := slices.Clone(first[:len(first)-1])
 	for _, page := range others {
 		blocks = append(blocks, readCommands(t, page)...)
@@ -69,7 +69,7 @@ func TestThePagesLabsWork(t *testing.T) {
 	if _, err := os.Stat("/var/lib/skein-lab/kubeconfig.yaml"); err == nil {
 		t.Fatal("the pages would take your lab away: `make down` first")
 	}
-	for _, page := range []string{"../README.md", "lab.md", "clouds.md", "clusters.md"} {
+	for _, page := range []string{"../README.md", "lab.md", "guides/clouds.md", "guides/multi-cluster.md"} {
 		t.Run(path.Base(page), func(t *testing.T) {
 			t.Cleanup(func() { host(t, "make down; bin/skein lab --lab-dir /var/lib/skein-west down") })
 			t.Log(host(t, "set -x\n%s", strings.Join(readCommands(t, page), "")))

@@ -117,7 +117,7 @@ func findCounterpart(key string, fs *pflag.FlagSet) string {
 		"container-runtime-endpoint":  "use runtime-endpoint",
 		"debug":                       "use log-level",
 		"default-local-storage-path":  "use volumes-dir",
-		"disable":                     "leave it out: k3s's add-ons are not installed, see docs/coming-from.md",
+		"disable":                     "leave it out: k3s's add-ons are not installed, see docs/from-k3s.md",
 		"flannel-backend":             "use overlay",
 		"https-listen-port":           "use port",
 		"kube-apiserver-arg":          "the API server's flags are keys of their own",
@@ -128,7 +128,7 @@ func findCounterpart(key string, fs *pflag.FlagSet) string {
 		"node-label":                  "use `skein label node`",
 		"node-name":                   "use name",
 		"node-taint":                  "use `skein taint node`",
-		"private-registry":            "see docs/registries.md",
+		"private-registry":            "see docs/guides/images.md",
 		"write-kubeconfig":            "use kubeconfig-out",
 		"write-kubeconfig-mode":       "`skein kubeconfig` prints one for other users than root",
 	}[key]

@@ -44,7 +44,7 @@ func AdviseFirewall(c Config, f firewall.Firewall) string {
 		steps = append(steps, "let the other machines in with "+formatAllowCommands(f, from, ports))
 	}
 	if !c.APIOnly {
-		steps = append(steps, "let the pods' traffic pass as docs/firewalls.md describes")
+		steps = append(steps, "let the pods' traffic pass as docs/operate/firewalls.md describes")
 	}
 	return fmt.Sprintf("Skein does not manage the firewall (%s) of this machine: %s", f.Name, strings.Join(steps, ", and "))
 }
