@@ -12,6 +12,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/servertest"
@@ -48,8 +49,16 @@ func TestGreedyClientDoesNotStarveAPoliteOne(t *testing.T) {
 	})
 	mayAsk(t, f.Admin, "/work")
 
+	// All clients have one address here, so they connect first: later they would wait behind the greedy one's handshakes.
+	greedy, polite, admin := f.User(t, "greedy"), f.User(t, "polite"), f.AdminConfig(t)
+	for _, client := range []*rest.Config{greedy, polite, admin} {
+		servertest.Eventually(t, "a client is served", func() bool {
+			code, _ := servertest.Get(t, client, "/work")
+			return code == http.StatusOK
+		})
+	}
+
 	// Hundreds of requests of one client stand in line all the time.
-	greedy, polite := f.User(t, "greedy"), f.User(t, "polite")
 	var refused atomic.Int64
 	over, wg := make(chan struct{}), sync.WaitGroup{}
 	for range 400 {
@@ -72,14 +81,11 @@ func TestGreedyClientDoesNotStarveAPoliteOne(t *testing.T) {
 	defer wg.Wait()
 	defer close(over)
 	servertest.Eventually(t, "fairness comes with the load, and what cannot wait is refused", func() bool {
-		code, h := servertest.Get(t, f.AdminConfig(t), "/version")
+		code, h := servertest.Get(t, admin, "/version")
 		return code == http.StatusOK && fair(h) && refused.Load() > 0
 	})
 
 	const asked = 20
-	if code, _ := servertest.Get(t, polite, "/work"); code != http.StatusOK {
-		t.Errorf("polite client: got %d", code)
-	}
 	before := work.served.Load()
 	for range asked {
 		if code, _ := servertest.Get(t, polite, "/work"); code != http.StatusOK {
@@ -89,7 +95,7 @@ func TestGreedyClientDoesNotStarveAPoliteOne(t *testing.T) {
 	if served := work.served.Load() - before; served > 100*asked {
 		t.Errorf("%d greedy requests were served beside %d polite ones, which is a line for all", served, asked)
 	}
-	if code, _ := servertest.Get(t, f.AdminConfig(t), "/readyz"); code != http.StatusOK {
+	if code, _ := servertest.Get(t, admin, "/readyz"); code != http.StatusOK {
 		t.Errorf("administrator: got %d", code)
 	}
 }
