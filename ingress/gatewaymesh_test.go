@@ -67,6 +67,8 @@ func newMesh(t *testing.T, peers []member.Name, text string, objects ...runtime.
 		client: fake.NewClientset(objects...), dynamic: dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists),
 		view: membertest.New(peers...), ports: map[string]string{},
 	}
+	keepAllButStatus(&m.client.Fake, m.client.Tracker())
+	keepAllButStatus(&m.dynamic.Fake, m.dynamic.Tracker())
 	if text == "" {
 		return m
 	}

@@ -78,7 +78,9 @@ func startMachine(t *testing.T, objects ...runtime.Object) *machine {
 }
 
 func newMachine(objects ...runtime.Object) *machine {
-	return &machine{ended: make(chan error, 1), client: fake.NewClientset(objects...), events: events.NewFakeRecorder(10), view: membertest.New("n1", "n2"), metrics: ingress.NewMetrics(), ports: map[int]string{}}
+	client := fake.NewClientset(objects...)
+	keepAllButStatus(&client.Fake, client.Tracker())
+	return &machine{ended: make(chan error, 1), client: client, events: events.NewFakeRecorder(10), view: membertest.New("n1", "n2"), metrics: ingress.NewMetrics(), ports: map[int]string{}}
 }
 
 func (m *machine) start(t *testing.T) *machine {
