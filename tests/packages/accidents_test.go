@@ -32,7 +32,7 @@ func TestThePagesHelpAfterAccidents(t *testing.T) {
 		m.run(fmt.Sprintf("echo %s | skein join %s --token-file - --detach", first.run("skein token create --quiet"), first.address))
 		first.await(isHealthy)
 	}
-	first.run(strings.ReplaceAll(readIndented(t, "guides/network.md", "skein up --detach --vip"), "192.0.2.10", vip))
+	first.run(strings.ReplaceAll(readIndented(t, "guides/api-address.md", "skein up --detach --vip"), "192.0.2.10", vip))
 	spare.await("curl -fk https://" + vip + ":6443/readyz")
 	join(all[1])
 	join(stolen)
