@@ -13,7 +13,7 @@ LDFLAGS  = -s -w -X main.version=$(VERSION) $(KUBE_VERSION)
 AS_BUILT = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath"
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build client witness images engines up down check test test-cluster test-vm sim chaos chaos-load nightly nightly-tests bench lint lint-go lint-shell vulncheck generate clean
+.PHONY: help deps build client witness images engines up down check test test-cluster test-race test-vm sim chaos chaos-load nightly nightly-tests bench lint lint-go lint-shell vulncheck generate clean list-raced
 
 # The groups of `make help`. A target that is in none of them is a long suite.
 DAILY    = up down build check test test-cluster lint generate dashboard clean help
@@ -63,40 +63,46 @@ images: deps ## build the example images into build/images
 engines: ## unpack Debian's containerd into build/engines, for the test of --runtime-endpoint
 	@./provision/deps.sh engines build/engines
 
-up: build images ## a mesh of three peers on this machine, ready to use
+up: build images ## a cluster of three peers on this machine, ready to use
 	@bin/skein lab up --peers 3 --images build/images
 
-down: ## take the mesh of `make up` away
+down: ## take the cluster of `make up` away
 	@bin/skein lab down
 
 # Packages whose tests run containers or a whole cluster: one at a time, alone.
 CONTAINERS = ./engine ./kubelet/real ./lab
 CLUSTERS = ./tests/compat ./tests/e2e
-# The race detector makes these many times slower; `make nightly` runs them with it.
-UNRACED = . ./apiserver ./cli
-# Packages whose tests take a minute or more, which `make check` leaves out.
-SLOW = ./apiserver ./cli ./controllers ./daemon ./internal/mesh/join ./tests/...
+# Packages whose tests link the whole API server, or simulate a cluster. The race detector makes them
+# several times slower to compile and to run, so only `make test-race` gives it to them.
+HEAVY = . ./tests/sim $$($(GO) list -test -f '$(LINKS_SERVER)' ./... | sed -n 's/\.test$$//p')
+LINKS_SERVER = {{range .Deps}}{{if eq . "k8s.io/apiextensions-apiserver/pkg/apiserver"}}{{$$.ImportPath}}{{end}}{{end}}
+# Others whose tests take long, which `make check` leaves out too.
+SLOW = ./guard ./raftstore ./tests/...
 # Lint vets; go test would do so again, with all that we depend on: minutes.
-GOTEST = $(GO) test -vet=off
-# $(call except,PATTERNS) lists all other packages.
-except = $$($(GO) list ./... | grep -vxF "$$($(GO) list $(1))")
+GOTEST = $(GO) test -vet=off -timeout 40m
+# $(call select,PATTERNS,EXCEPT) lists the packages with tests that match the first patterns and not the second.
+select = $$($(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(1) | grep -vxF "$$($(GO) list $(2))")
 
 check: lint ## lint, then the short tests; needs no root
-	$(AS_BUILT) $(GOTEST) -short $(call except,$(CONTAINERS) $(SLOW))
+	$(AS_BUILT) $(GOTEST) -short . $(call select,./...,$(CONTAINERS) $(HEAVY) $(SLOW))
 
-test: build images ## all tests that need no containers, most with the race detector
-	$(GOTEST) -race -timeout 40m $(call except,$(CONTAINERS) $(CLUSTERS) $(UNRACED))
-	$(AS_BUILT) $(GOTEST) -timeout 40m $(UNRACED) ./gossip # few of gossip's seeds run under the race detector
+test: build images ## all tests that need no containers; the light ones with the race detector
+	$(AS_BUILT) SKEIN_SIM_SEEDS=20 $(GOTEST) ./gossip $(call select,$(HEAVY),$(CONTAINERS) $(CLUSTERS)) # few of gossip's seeds run under the race detector
+	$(GOTEST) -race $(call select,./...,$(CONTAINERS) $(CLUSTERS) $(HEAVY))
 
 test-cluster: build images engines ## the tests that run containers or a whole cluster, one package at a time
-	$(AS_BUILT) $(GOTEST) -timeout 40m -count 1 -p 1 $(CLUSTERS) # they test bin/skein, which the race detector does not see
-	$(GOTEST) -race -timeout 40m -count 1 -p 1 $(CONTAINERS)
+	$(AS_BUILT) $(GOTEST) -count 1 -p 1 $(CLUSTERS) ./kubelet/real
+	$(GOTEST) -race -count 1 -p 1 ./engine ./lab
+
+test-race: build images ## with the race detector, the tests that `make test` and `make test-cluster` run without it
+	$(GOTEST) -race $(call select,$(HEAVY),$(CONTAINERS) $(CLUSTERS))
+	$(GOTEST) -race -count 1 ./kubelet/real
 
 test-vm: RUN ?= TestVM
 test-vm: build images ## stock Debian servers in QEMU: firewalls, Docker, power cuts, IPVS, volumes [RUN=TestVMStockServer]
 	$(GO) test -vet=off -count 1 -timeout 6h -tags vm -run $(RUN) -v ./tests/vm
 
-sim: ## SEEDS=500 histories of simulated meshes under faults
+sim: ## SEEDS=500 histories of simulated clusters under faults
 	SKEIN_SIM_SEEDS=$(or $(SEEDS),500) $(GOTEST) -timeout 8h ./tests/sim -run TestHistories
 
 chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED=n has the same ones again
@@ -106,7 +112,7 @@ chaos-load: build images ## pods and clients that take all CPU, disk and memory 
 	$(AS_BUILT) $(GO) run ./tests/chaos -load -peers 3 -minutes $(or $(MINUTES),30)
 
 # On two cores they take many hours; docs/reference/conformance.md has the result of each.
-PARTS ?= sim test-vm docs-test oracle clients ecosystem gateway ingress-oracle clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
+PARTS ?= test-race sim test-vm docs-test oracle clients ecosystem gateway ingress-oracle clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
 	conformance-dra chaos chaos-load browser browser-large test-packages test-upgrade test-vagrant test-provisioning nightly-tests
 
 nightly: ## what is too long for CI: run it before a release; a part that fails stops no other [PARTS=...]
@@ -114,11 +120,10 @@ nightly: ## what is too long for CI: run it before a release; a part that fails 
 
 nightly-tests: build images ## the Go tests that are too long for CI
 	$(MAKE) oracle ORACLE_CASES=1 && $(GOTEST) -count 1 ./apiserver/bootstrap # our roles against upstream's, whose source the oracle brings
-	$(GOTEST) -race -timeout 40m $(UNRACED)
 	NIGHTLY=1 $(GOTEST) -run TestLargeMesh ./gossip
 	NIGHTLY=1 $(GOTEST) -timeout 10m -count 1 -run TestAHumanWhoIsWrong ./tests/e2e # it shows that the test of fencing would see two writers
 	$(AS_BUILT) $(GO) run ./tests/chaos -unfenced # and so would chaos
-	NIGHTLY=1 $(GOTEST) -timeout 40m -count 1 -run 'AnUpgradeLoses|TheCurves|TheShop|WithAWitness|EnoughFullPeers|VirtualAddress|LogsOfADeadPeer|NodeGroup|OfACloud|CloudController|NoDeviceIsGivenTwice' ./tests/e2e
+	NIGHTLY=1 $(GOTEST) -count 1 -run 'AnUpgradeLoses|TheCurves|TheShop|WithAWitness|EnoughFullPeers|VirtualAddress|LogsOfADeadPeer|NodeGroup|OfACloud|CloudController|NoDeviceIsGivenTwice' ./tests/e2e
 	NIGHTLY=1 FIVE_PEERS=1 $(GOTEST) -timeout 15m -count 1 -run TestAnUpgradeLoses ./tests/e2e
 	NIGHTLY=1 $(GOTEST) -timeout 20m -count 1 -run TestPodNetwork ./tests/e2e # labs of their own: IPv6, dual-stack, a cloud, another CNI
 	./provision/deps.sh syslog && NIGHTLY=1 $(GOTEST) -count 1 -run TestRsyslog ./logs/forward
@@ -149,3 +154,7 @@ generate: ## generated code, to be committed
 
 clean: ## remove what was built
 	rm -rf bin build engine/programs/bin/*.gz
+
+# .ci/run compiles them while it waits for other tests.
+list-raced:
+	@echo ./engine ./lab $(call select,./...,$(CONTAINERS) $(CLUSTERS) $(HEAVY))
