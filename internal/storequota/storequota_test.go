@@ -57,7 +57,7 @@ func TestTheQuotaIsTheSettingOrFollowsTheSmallestPeer(t *testing.T) {
 	}
 }
 
-// The sizes of objects are generous guesses; the memory is that of docs/reference/memory.md and docs/reference/performance.md.
+// The sizes of objects are generous guesses; the memory is that of docs/reference/performance.md.
 func TestTheDefaultHoldsTheDocumentedClustersButNoFloodOfPods(t *testing.T) {
 	for name, c := range map[string]struct {
 		replica replica

@@ -59,6 +59,6 @@ func TestThePagesHelpAfterAccidents(t *testing.T) {
 	first.cutPower()
 	spare.boot()
 	spare.receive("/root", first.root+"/root/monday "+first.root+"/root/backup.key")
-	spare.run("skein reset --yes --force\n" + readIndented(t, "operate/recovery.md", "skein snapshot restore") + "\n" + importImages)
+	spare.run("skein reset --yes --force\n" + readIndented(t, "operate/backup.md", "skein snapshot restore") + "\n" + importImages)
 	spare.await("curl -fm 2 http://$(skein get service hello -o jsonpath={.spec.clusterIP})")
 }

@@ -41,7 +41,7 @@ func readCommands(t *testing.T, page string) (blocks []string) {
 func TestTheFirstPageWorksOnAFreshDebian(t *testing.T) { runPages(t) }
 
 func TestThePagesWorkOnAFreshDebian(t *testing.T) {
-	runPages(t, "guides/expose.md", "guides/ingress.md", "guides/dns.md", "guides/pod-network.md", "guides/api-address.md", "guides/storage.md", "operate/recovery.md", "operate/logs.md", "operate/keys.md", "operate/security.md")
+	runPages(t, "guides/expose.md", "guides/ingress.md", "guides/dns.md", "guides/pod-network.md", "guides/api-address.md", "guides/storage.md", "operate/backup.md", "operate/logs.md", "operate/keys.md", "operate/security.md")
 }
 
 // runPages runs the first page, and before its last step, which takes all away, the others.
