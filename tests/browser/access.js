@@ -10,7 +10,7 @@ import { admin, ask, fromRoot, skein } from './lab.js';
 async function visitHostilePod(page) {
   const server = new URL(page.url()).origin;
   await page.goto(`${server}/ui/#/r/pods/shop/hostile`);
-  await page.getByRole('button', { name: 'Make a link' }).click();
+  await page.getByRole('button', { name: 'Create link' }).click();
   const url = await page.getByRole('link', { name: 'Open port 8080' }).evaluate((a) => a.href);
   const tab = await page.context().newPage();
   await tab.goto(`${url}?server=${server}`);
@@ -54,7 +54,7 @@ export function testAccess(person) {
     await signIn(page, await skein('create', 'token', 'ann', '-n', 'shop'));
     await page.getByText('17 pods cannot be scheduled').waitFor();
     assert.deepEqual(await page.getByLabel('Namespace').locator('option').allTextContents(), ['shop']);
-    assert.equal(await page.getByRole('link', { name: /^(Mesh|Secrets|Nodes|Create)$/ }).count(), 0);
+    assert.equal(await page.getByRole('link', { name: /^(Cluster status|Secrets|Nodes|Create)$/ }).count(), 0);
     await page.getByRole('link', { name: 'Workloads', exact: true }).click();
     await page.getByRole('link', { name: 'catalog' }).click();
     await page
@@ -63,7 +63,7 @@ export function testAccess(person) {
       .click();
     await page.getByRole('heading', { name: 'Containers' }).waitFor();
     assert.deepEqual(await page.locator('.tabs a').allTextContents(), ['Summary', 'Logs', 'YAML']);
-    assert.equal(await page.getByRole('button', { name: /Delete|Make a link/ }).count(), 0);
+    assert.equal(await page.getByRole('button', { name: /Delete|Create link/ }).count(), 0);
     assert.deepEqual(refused, []);
     await page.context().close();
   });

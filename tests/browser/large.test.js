@@ -32,7 +32,7 @@ describe(`dashboard with ${total} pods`, () => {
   /** Goes to a page that asks for no pods. */
   async function leavePods() {
     await page.goto('#/kinds');
-    await page.getByText('All that this cluster serves').waitFor();
+    await page.getByText('All resource types that you can list').waitFor();
   }
 
   /** Does a task, prints its cost, and returns how many rows of pods it has asked for. */

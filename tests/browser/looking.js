@@ -33,7 +33,7 @@ export function testLooking(person) {
     const { page } = person;
     await page.goto('#/');
     await page.getByRole('listitem').filter({ hasText: '17 pods cannot be scheduled' }).getByText('Insufficient cpu').waitFor();
-    await page.getByText('Container ledger ended with code 3').waitFor();
+    await page.getByText('Container ledger exited with code 3').waitFor();
     await inspect(page, 'overview');
     await page.getByRole('button', { name: 'Use the dark theme' }).click();
     await inspect(page, 'overview-dark');
@@ -54,7 +54,7 @@ export function testLooking(person) {
     await page.route(/query_range/, (route) => route.fulfill({ status: 404 }));
     t.after(() => page.unrouteAll());
     await page.reload();
-    await page.getByRole('heading', { name: 'Usage now' }).waitFor();
+    await page.getByRole('heading', { name: 'Usage (current)' }).waitFor();
     await page
       .getByRole('row', { name: /catalog-.*MiB/ })
       .first()
@@ -84,11 +84,11 @@ export function testLooking(person) {
     await signIn(page, person.token);
     await page.getByText('17 pods cannot be scheduled').waitFor();
     await inspect(page, 'phone');
-    for (const name of ['Mesh', 'Workloads']) {
+    for (const name of ['Cluster status', 'Workloads']) {
       await page.getByRole('button', { name: 'Menu' }).tap();
       await page.getByRole('navigation').getByRole('link', { name }).tap();
       await page.getByRole('table').first().waitFor();
-      await inspect(page, `phone-${name.toLowerCase()}`);
+      await inspect(page, `phone-${name.split(' ')[0].toLowerCase()}`);
     }
     await page.getByRole('link', { name: 'catalog' }).tap();
     await page.getByRole('button', { name: 'Scale' }).tap();
@@ -104,24 +104,24 @@ export function testMesh(person) {
     await page.goto('#/mesh');
     await page.getByRole('heading', { name: 'any one peer may be lost' }).waitFor();
     await page.getByLabel('Peer', { exact: true }).selectOption(nodeName);
-    await page.getByText('1 pod would not come back').waitFor();
+    await page.getByText('1 pod would not be recreated').waitFor();
     await inspect(page, 'mesh-well');
     t.after(() => lab('heal'));
     await lab('cut', 'p3');
     await page
-      .getByRole('group', { name: 'Who sees whom' })
+      .getByRole('group', { name: 'Connectivity' })
       .getByRole('row', { name: 'p2 p1 p3' })
       .getByRole('cell', { name: 'p3', exact: true })
       .waitFor();
     await page.getByLabel('Peer', { exact: true }).selectOption('p2');
-    await page.getByText('The mesh stops').waitFor();
+    await page.getByText('The cluster would lose quorum').waitFor();
     await inspect(page, 'mesh');
     await lab('heal');
     await lab('cut', 'p1');
     await page.getByRole('heading', { name: /^nothing can be written/ }).waitFor();
     await page.goto('#/r/deployments.apps/shop/catalog');
     await page.reload();
-    await page.getByText('This peer reaches no quorum').waitFor();
+    await page.getByText('This peer cannot reach a quorum').waitFor();
     await page
       .getByRole('link', { name: /^catalog-/ })
       .first()

@@ -45,7 +45,7 @@ export function testWorking(person) {
     await replaceInEditor(page, 'revisionHistoryLimit: ', 'revisionHistoryLimit: 1');
     await ask('PATCH', catalog, { spec: { revisionHistoryLimit: (await ask('GET', catalog)).spec.revisionHistoryLimit + 1 } });
     await click(page, 'button', 'Review changes');
-    await page.getByText('Somebody else has changed spec.revisionHistoryLimit').waitFor();
+    await page.getByText('Someone else changed spec.revisionHistoryLimit').waitFor();
 
     await click(page, 'link', 'Revisions');
     await act(page, 'Roll back');
@@ -95,7 +95,7 @@ export function testWorking(person) {
     await click(page, 'button', 'Review changes');
     await click(page, 'button', 'Apply');
     await page.getByRole('heading', { name: 'martin', exact: true }).waitFor();
-    await click(page, 'link', 'All kinds');
+    await click(page, 'link', 'All resources');
     await inspect(page, 'kinds');
     await click(page, 'link', 'geese');
     await page.getByRole('cell', { name: '163' }).waitFor();

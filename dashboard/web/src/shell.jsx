@@ -35,7 +35,7 @@ function Content({ route: { parts, query }, kinds }) {
   const [Known, kind] = [pages.get(first), first === 'r' && kinds.get(id)];
   if (error)
     return (
-      <Page title="This page has a fault">
+      <Page title="This page failed to load">
         <Failure error={error} />
       </Page>
     );
@@ -44,7 +44,7 @@ function Content({ route: { parts, query }, kinds }) {
   if (kind) return <ListPage kind={kind} query={query} />;
   return (
     <Page title="Not found">
-      <Empty>The dashboard has no such page, and the cluster no such kind.</Empty>
+      <Empty>There is no page or resource type at this address.</Empty>
     </Page>
   );
 }
@@ -56,8 +56,8 @@ function ReadinessBanner() {
   return (
     <Notice level="bad">
       {error.code === 500
-        ? 'This peer reaches no quorum, or is not ready. You see the cluster as it last knew it, and changes may fail.'
-        : 'The peer does not answer. You see what it said last; the dashboard keeps trying.'}
+        ? 'This peer cannot reach a quorum or is not ready. The data shown may be out of date, and changes may fail.'
+        : 'The peer is not responding. The data shown may be out of date. Retrying…'}
     </Notice>
   );
 }
@@ -109,7 +109,7 @@ export function Shell({ user }) {
   return (
     <Cluster.Provider value={cluster}>
       <button class="skip button" onClick={() => main.current.focus()}>
-        Skip to the content
+        Skip to content
       </button>
       <div class="shell">
         <Sidebar route={route} open={menuOpen} onClose={() => setMenuOpen(false)} />

@@ -6,12 +6,12 @@ import { scanTable } from './tables.js';
 const maxSamples = 3;
 const maxUnscheduled = 100;
 const explanations = {
-  CrashLoopBackOff: 'crashing again and again',
-  ImagePullBackOff: 'without an image',
-  ErrImagePull: 'without an image',
-  ErrImageNeverPull: 'without an image',
-  OOMKilled: 'killed for lack of memory',
-  Error: 'ended with an error',
+  CrashLoopBackOff: 'crashing repeatedly',
+  ImagePullBackOff: 'unable to pull an image',
+  ErrImagePull: 'unable to pull an image',
+  ErrImageNeverPull: 'missing an image',
+  OOMKilled: 'killed (out of memory)',
+  Error: 'exited with an error',
   Running: 'running but not ready',
   ContainerCreating: 'slow to start',
 };
@@ -25,14 +25,14 @@ function classifyPod(row) {
   const { Status: status, Ready: ready, Age: age } = row.by;
   const isSlow =
     !/^\d+s$/.test(age) && !isUnscheduled(row) && /^(Running|ContainerCreating|Pending|Init:\d)/.test(status) && isShort(ready);
-  return judgeStatus(status) === 'bad' || isSlow ? (explanations[status] ?? `in the state ${status}`) : '';
+  return judgeStatus(status) === 'bad' || isSlow ? (explanations[status] ?? `in state ${status}`) : '';
 }
 
 /** Returns the words of a pod's own status on why it does not run. */
 function explainPod({ status }) {
   const stuck = [...(status.initContainerStatuses ?? []), ...(status.containerStatuses ?? [])].find((c) => !c.ready);
   const ended = stuck?.state.terminated ?? stuck?.lastState?.terminated;
-  if (ended) return `Container ${stuck.name} ended with code ${ended.exitCode} (${ended.reason}). ${ended.message ?? ''}`;
+  if (ended) return `Container ${stuck.name} exited with code ${ended.exitCode} (${ended.reason}). ${ended.message ?? ''}`;
   return stuck?.state.waiting?.message ?? status.message ?? status.conditions?.find((c) => c.status === 'False')?.message ?? '';
 }
 
@@ -55,8 +55,8 @@ async function findUnscheduled({ kind, namespace }, total, signal) {
     filter: 'Pending',
   });
   if (total <= maxUnscheduled || !metadata.continue) return [...groups].map(([why, pods]) => describe(pods.length, why, pods));
-  const [why, pods] = [...groups][0] ?? ['No scheduler has said why.', items.map((pod) => pod.metadata)];
-  return [describe(total, `The first of them: ${why}`, pods)];
+  const [why, pods] = [...groups][0] ?? ['No scheduler has reported a reason.', items.map((pod) => pod.metadata)];
+  return [describe(total, `First pod: ${why}`, pods)];
 }
 
 /** Returns {problems, total, running} for the pods of a list. */
@@ -95,9 +95,9 @@ export async function surveyPods(list, signal) {
 
 /** The kinds beside pods that are surveyed: how a row tells of trouble, and the words for it. */
 export const checks = {
-  'deployments.apps': [({ by }) => isShort(by.Ready), 'short of ready pods'],
-  'statefulsets.apps': [({ by }) => isShort(by.Ready), 'short of ready pods'],
-  'daemonsets.apps': [({ by }) => by.Ready < by.Desired, 'short of ready pods'],
+  'deployments.apps': [({ by }) => isShort(by.Ready), 'with too few ready pods'],
+  'statefulsets.apps': [({ by }) => isShort(by.Ready), 'with too few ready pods'],
+  'daemonsets.apps': [({ by }) => by.Ready < by.Desired, 'with too few ready pods'],
   'jobs.batch': [({ by }) => by.Status === 'Failed', 'failed'],
   persistentvolumeclaims: [({ by }) => by.Status === 'Pending' || by.Status === 'Lost', 'without a volume'],
 };

@@ -27,7 +27,7 @@ export function formatQuery(query = {}) {
 
 /** Returns a name as one segment of a path. Names come from links, which strangers may write. */
 function formatSegment(name) {
-  if (/[/%]|^\.\.?$/.test(name)) throw new Refusal(400, `"${name}" is no name of an object`);
+  if (/[/%]|^\.\.?$/.test(name)) throw new Refusal(400, `"${name}" is not a valid object name`);
   return `/${encodeURIComponent(name)}`;
 }
 
@@ -49,7 +49,7 @@ export async function send(url, { method = 'GET', query, body, type = 'applicati
     body: body && JSON.stringify(body),
   });
   if (response.ok) return response;
-  if (response.status === 401) endSession('The credential is not accepted, or the session is over.');
+  if (response.status === 401) endSession('Your credential was rejected or your session has expired.');
   let message = (await response.text()).trim();
   try {
     const status = JSON.parse(message);

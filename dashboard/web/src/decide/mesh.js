@@ -31,12 +31,15 @@ export function findSight(mesh, from, to) {
 
 /** Returns what the loss of a peer would now do to the mesh itself: {stops, text}. */
 export function predictLoss(mesh, peer) {
-  if (!mesh.quorum) return { stops: true, text: 'Nothing can be written already.' };
-  if (!peer.answers && !peer.worker) return { stops: false, text: 'The mesh does without it already.' };
+  if (!mesh.quorum) return { stops: true, text: 'The cluster already cannot accept writes.' };
+  if (!peer.answers && !peer.worker) return { stops: false, text: 'The cluster is already running without it.' };
   if (isVoter(peer) && mesh.tolerates === 0)
-    return { stops: true, text: 'The mesh stops: nothing can be written, and no pod is replaced.' };
+    return { stops: true, text: 'The cluster would lose quorum: writes would fail and no pods would be replaced.' };
   const roles = listRoles(mesh, peer);
-  return { stops: false, text: `The mesh goes on${roles.length ? `; others take over ${roles.join(', ')}` : ''}.` };
+  return {
+    stops: false,
+    text: `The cluster would keep running${roles.length ? `; other peers would take over ${roles.join(', ')}` : ''}.`,
+  };
 }
 
 /** Returns the problems of the mesh's machines and backups. */
@@ -44,5 +47,7 @@ export function listMeshProblems(mesh) {
   const ofPeers = listMachines(mesh).flatMap((peer) =>
     (peer.troubles ?? []).map((t) => ({ level: judgePeer(peer), title: `${peer.name}: ${t.message}`, remedy: t.remedy })),
   );
-  return mesh.backups?.problem ? [...ofPeers, { level: 'busy', title: 'Backups fail', detail: mesh.backups.problem }] : ofPeers;
+  return mesh.backups?.problem
+    ? [...ofPeers, { level: 'busy', title: 'Backups are failing', detail: mesh.backups.problem }]
+    : ofPeers;
 }

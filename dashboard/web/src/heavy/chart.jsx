@@ -73,7 +73,11 @@ export default function Chart({ title, lines, format }) {
   const tell = ([name, { values }]) => `${name} ${values[point] == null ? '–' : format(values[point])}`;
   return (
     <>
-      <div ref={element} role="img" aria-label={`${title}: at most ${format(Math.max(...data.slice(1).flat()))} in this time`} />
+      <div
+        ref={element}
+        role="img"
+        aria-label={`${title}: at most ${format(Math.max(...data.slice(1).flat()))} in this time range`}
+      />
       {point != null && <p class="chart-point">{[formatTime(data[0][point], 0), ...lines.map(tell)].join(' · ')}</p>}
     </>
   );

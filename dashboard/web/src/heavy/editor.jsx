@@ -52,7 +52,7 @@ async function writeEdit({ kind, base }, text, dryRun) {
   const before = await requestJSON(path);
   const conflicts = before.metadata.uid === base.metadata.uid ? findConflicts(patch, base, before) : ['the whole object'];
   if (conflicts.length)
-    throw new Error(`Somebody else has changed ${conflicts.join(', ')} meanwhile. Copy what you need, and reset.`);
+    throw new Error(`Someone else changed ${conflicts.join(', ')} while you were editing. Copy your changes, then click Reset.`);
   const body = { ...patch, metadata: { ...patch.metadata, resourceVersion: before.metadata.resourceVersion } };
   return [{ kind, before, ...(await sendPatch(path, { body, type: 'application/merge-patch+json', dryRun })) }];
 }
@@ -69,7 +69,7 @@ async function writeObjects({ kinds, namespace }, text, dryRun) {
     const isInNewNamespace = changes.some(
       (c) => !c.before && c.kind.id === 'namespaces' && c.after.metadata.name === body.metadata.namespace,
     );
-    const untried = { after: body, warnings: 'Not tried: its namespace does not exist yet.' };
+    const untried = { after: body, warnings: 'Not validated: its namespace does not exist yet.' };
     const result =
       dryRun && isInNewNamespace ? untried : await sendPatch(path, { body, type: 'application/apply-patch+yaml', dryRun });
     changes.push({ kind, before, ...result });
@@ -83,10 +83,10 @@ function Change({ change: { before, after, warnings } }) {
   return (
     <>
       <h3 class="change">
-        {name} {before ? (original === text ? 'stays as it is' : 'changes') : 'is created'}
+        {name} {before ? (original === text ? 'is unchanged' : 'will be changed') : 'will be created'}
       </h3>
       {warnings && <Notice level="busy">{warnings}</Notice>}
-      {original !== text && <Code label={`Changes of ${name}`} text={text} original={before ? original : undefined} />}
+      {original !== text && <Code label={`Changes to ${name}`} text={text} original={before ? original : undefined} />}
     </>
   );
 }
@@ -137,7 +137,7 @@ export default function Editor({ kind, object, readOnly }) {
     </>
   );
   return (
-    <Card flush title={changes ? 'What the server would store' : 'YAML'} actions={actions}>
+    <Card flush title={changes ? 'Preview (server-side dry run)' : 'YAML'} actions={actions}>
       <Failure error={task.error} />
       {changes?.map((change) => (
         <Change change={change} />

@@ -28,10 +28,10 @@ function connectShell(terminal, { path, container, onEnd }) {
   );
   const send = (channel, text) => socket.readyState === WebSocket.OPEN && socket.send(new Blob([Uint8Array.of(channel), text]));
   const sendSize = () => send(channels.resize, JSON.stringify({ Width: terminal.cols, Height: terminal.rows }));
-  let reason = 'No connection could be made. Does the container run?';
+  let reason = 'Could not connect. Is the container running?';
   socket.binaryType = 'arraybuffer';
   socket.onopen = () => {
-    reason = 'The connection has ended.';
+    reason = 'The connection was closed.';
     sendSize();
     terminal.focus();
   };
@@ -39,7 +39,7 @@ function connectShell(terminal, { path, container, onEnd }) {
     const [channel, body] = [new Uint8Array(data)[0], new Uint8Array(data).subarray(1)];
     if (channel === channels.stdout) terminal.write(body);
     if (channel === channels.status && body.length)
-      reason = JSON.parse(new TextDecoder().decode(body)).message ?? 'The shell has ended.';
+      reason = JSON.parse(new TextDecoder().decode(body)).message ?? 'The shell has exited.';
   };
   socket.onclose = () => onEnd(reason);
   terminal.onData((text) => send(channels.stdin, text));

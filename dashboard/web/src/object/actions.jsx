@@ -34,14 +34,14 @@ function Scale({ object: { metadata, spec }, path }) {
   return (
     <Action label="Scale" icon="scale" title={`Scale ${metadata.name}`} act={act}>
       <ReplicasField initial={spec?.replicas} />
-      <p class="muted">If an autoscaler has this object, it sets the number again.</p>
+      <p class="muted">If an autoscaler manages this object, it will override this number.</p>
     </Action>
   );
 }
 
 function Restart({ object: { metadata, spec }, path }) {
   const act = async () => {
-    if (spec.paused) throw new Error('It is paused: resume it first.');
+    if (spec.paused) throw new Error('The rollout is paused: resume it first.');
     await patch(path, {
       spec: { template: { metadata: { annotations: { 'kubectl.kubernetes.io/restartedAt': new Date().toISOString() } } } },
     });
@@ -49,15 +49,15 @@ function Restart({ object: { metadata, spec }, path }) {
   };
   return (
     <Action label="Restart" icon="restart" title={`Restart ${metadata.name}?`} act={act}>
-      <p>Its pods are replaced as in any update.</p>
+      <p>Its pods will be replaced according to its update strategy.</p>
     </Action>
   );
 }
 
 function Cordon({ object: { metadata, spec }, path }) {
   const [label, effect] = spec.unschedulable
-    ? ['Uncordon', 'It takes new pods again.']
-    : ['Cordon', 'It takes no new pods; those that it has run on.'];
+    ? ['Uncordon', 'New pods can be scheduled on this node again.']
+    : ['Cordon', 'No new pods will be scheduled on this node. Existing pods keep running.'];
   const act = async () => {
     await patch(path, { spec: { unschedulable: !spec.unschedulable } });
     return `${label}ed ${metadata.name}`;
@@ -72,17 +72,17 @@ function Cordon({ object: { metadata, spec }, path }) {
 function Delete({ kind, object: { metadata }, path }) {
   const mustType = containing.includes(kind.id);
   const act = async ({ name }) => {
-    if (mustType && name !== metadata.name) throw new Error('That is not its name.');
+    if (mustType && name !== metadata.name) throw new Error('The name does not match.');
     await request(path, { method: 'DELETE', body: { propagationPolicy: 'Background', preconditions: { uid: metadata.uid } } });
     location.hash = linkToList(kind);
     return `Deleted ${metadata.name}`;
   };
   return (
     <Action danger label="Delete" icon="delete" title={`Delete the ${kind.name} ${metadata.name}?`} act={act}>
-      <p>All that it owns or holds is deleted with it.</p>
+      <p>Everything it owns or contains will be deleted too.</p>
       {mustType && (
         <label>
-          Type its name
+          Type its name to confirm
           <input name="name" required autocomplete="off" autocapitalize="off" />
         </label>
       )}

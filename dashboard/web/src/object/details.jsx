@@ -32,7 +32,7 @@ export function Containers({ pod: { spec, status } }) {
                 {last && (
                   <span class="muted">
                     {' '}
-                    (last: {last.reason}, code {last.exitCode})
+                    (last: {last.reason}, exit code {last.exitCode})
                   </span>
                 )}
               </td>
@@ -75,7 +75,7 @@ export function Data({ data = {}, isSecret }) {
   const decode = (value) => new TextDecoder().decode(Uint8Array.from(atob(value), (c) => c.charCodeAt(0)));
   const show = (value) => (!isSecret ? value : revealed ? decode(value) : '••••••••');
   return (
-    <Card title="Data" actions={isSecret && <Check label="Show the values" checked={revealed} onChange={setRevealed} />}>
+    <Card title="Data" actions={isSecret && <Check label="Show values" checked={revealed} onChange={setRevealed} />}>
       <dl class="data">
         {Object.entries(data).map(([key, value]) => (
           <div key={key}>

@@ -79,15 +79,15 @@ export function PodLogs({ pod, tools, older = { pod: pod.metadata.name } }) {
       {tools}
       {containers.length > 1 && <Select label="Container" value={container} options={containers} onChange={setContainer} />}
       <SearchField label="Filter lines" value={filter} onChange={setFilter} />
-      <Check label="Before the last restart" checked={previous} onChange={setPrevious} />
+      <Check label="Previous container" checked={previous} onChange={setPrevious} />
       <DownloadButton name={name} lines={shown} />
-      <a href={`#/logs${formatQuery({ ns: namespace, ...older, age: 'all' })}`}>Search all that is kept</a>
+      <a href={`#/logs${formatQuery({ ns: namespace, ...older, age: 'all' })}`}>Search stored logs</a>
     </>
   );
   return (
     <Card flush actions={actions}>
       <Failure error={error} />
-      <LogLines lines={shown} empty={lines ? 'No lines.' : !error && 'Loading…'} />
+      <LogLines lines={shown} empty={lines ? 'No log lines.' : !error && 'Loading…'} />
     </Card>
   );
 }
@@ -105,7 +105,7 @@ export function WorkloadLogs({ object: { metadata, spec } }) {
         <Empty>
           It has no pods.{' '}
           <a href={`#/logs${formatQuery({ ns: metadata.namespace, selector, age: 'all' })}`}>
-            Search the logs of those that it had
+            Search the logs of its earlier pods
           </a>
           .
         </Empty>

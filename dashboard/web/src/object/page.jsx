@@ -61,9 +61,9 @@ function Remains({ kind, namespace, name }) {
   const isPod = kind.id === 'pods';
   return (
     <>
-      <Notice>There is no such {kind.name}. It may have been deleted.</Notice>
+      <Notice>This {kind.name} does not exist. It may have been deleted.</Notice>
       {isPod && can('get', kind, { subresource: 'log' }) && (
-        <KeptLogs title="What it has logged" search={{ namespace, pod: name, source: 'container' }} />
+        <KeptLogs title="Stored logs" search={{ namespace, pod: name, source: 'container' }} />
       )}
       {isPod && <Figures subject={{ kind, namespace, name }} />}
     </>

@@ -50,7 +50,7 @@ export function Ports({ kind, object }) {
         </datalist>
         <Check label="HTTPS" checked={tls} onChange={setTLS} />
         <button class="button" disabled={task.busy}>
-          Make a link
+          Create link
         </button>
         <span class="actions" role="status">
           {Object.entries(links).map(([number, url]) => (
@@ -63,11 +63,11 @@ export function Ports({ kind, object }) {
       </form>
       <Failure error={task.error} />
       <p class="muted note">
-        A link works for an hour, from this machine.
+        A link is valid for one hour and works only from this machine.
         {!isLocal && (
           <>
             {' '}
-            The page runs in a sandbox, without cookies; with <code>skein ui</code> it has them.
+            The page runs in a sandbox without cookies. If it needs cookies, use <code>skein ui</code>.
           </>
         )}
       </p>

@@ -34,7 +34,7 @@ async function readRevisions(kind, { metadata, spec }, signal) {
 }
 
 async function rollBack({ object: { metadata, spec }, path }, { number, template, cause, data }) {
-  if (spec.paused) throw new Error('It is paused: resume it first.');
+  if (spec.paused) throw new Error('The rollout is paused: resume it first.');
   if (data) {
     await patch(path, data, 'strategic-merge');
   } else {
@@ -70,7 +70,7 @@ export function Revisions(subject) {
           {i === 0 && <Status text="Current" level="good" />}
           {i > 0 && can('patch', kind, { name: object.metadata.name }) && (
             <Action label="Roll back" title={`Roll back to revision ${revision.number}?`} act={() => rollBack(subject, revision)}>
-              <p>The pods are replaced by those of that revision, with {images}.</p>
+              <p>The pods will be replaced with those of this revision, running {images}.</p>
             </Action>
           )}
         </td>
@@ -81,7 +81,7 @@ export function Revisions(subject) {
     <Card flush>
       <Loaded live={live}>
         {(all) => (
-          <Table label="Revisions" heads={['Revision', 'Age', 'Images', 'Cause', 'State']}>
+          <Table label="Revisions" heads={['Revision', 'Age', 'Images', 'Change cause', 'State']}>
             {all.map(Row)}
           </Table>
         )}

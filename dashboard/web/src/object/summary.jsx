@@ -33,22 +33,22 @@ function listOwnFacts({ kind, object: { spec, status, type }, linkTo }) {
     case 'pods':
       return {
         Node: spec.nodeName && linkTo({ kind: 'Node', name: spec.nodeName }),
-        Address: status.podIP,
+        'Pod IP': status.podIP,
         'Service account': spec.serviceAccountName,
-        'Quality of service': status.qosClass,
+        'QoS class': status.qosClass,
       };
     case 'services':
       return {
         Type: spec.type,
-        'Cluster address': spec.clusterIP,
-        'Outside address': status.loadBalancer?.ingress?.map((i) => i.ip ?? i.hostname).join(', ') ?? spec.externalName,
+        'Cluster IP': spec.clusterIP,
+        'External address': status.loadBalancer?.ingress?.map((i) => i.ip ?? i.hostname).join(', ') ?? spec.externalName,
         Ports: spec.ports?.map((p) => `${p.port} → ${p.targetPort}`).join(', '),
       };
     case 'nodes':
       return {
         Address: status.addresses?.[0]?.address,
-        System: status.nodeInfo?.osImage,
-        Cores: status.allocatable?.cpu,
+        'OS image': status.nodeInfo?.osImage,
+        'Allocatable CPU': status.allocatable?.cpu,
         Taints: spec.taints?.map((t) => `${t.key}:${t.effect}`).join(', '),
       };
     case 'deployments.apps':
@@ -56,12 +56,12 @@ function listOwnFacts({ kind, object: { spec, status, type }, linkTo }) {
     case 'daemonsets.apps':
       return {
         Images: spec.template.spec.containers.map((c) => c.image).join(', '),
-        Updates: (spec.strategy ?? spec.updateStrategy)?.type,
+        'Update strategy': (spec.strategy ?? spec.updateStrategy)?.type,
         'Up to date': status.updatedReplicas ?? status.updatedNumberScheduled,
       };
     case 'horizontalpodautoscalers.autoscaling':
       return {
-        Scales: linkTo(spec.scaleTargetRef),
+        Target: linkTo(spec.scaleTargetRef),
         Replicas: `${status.currentReplicas ?? 0}, between ${spec.minReplicas} and ${spec.maxReplicas}`,
       };
     case 'cronjobs.batch':
@@ -76,7 +76,7 @@ function listOwnFacts({ kind, object: { spec, status, type }, linkTo }) {
     case 'persistentvolumeclaims':
       return {
         Size: status.capacity?.storage,
-        Class: spec.storageClassName,
+        'Storage class': spec.storageClassName,
         Volume: spec.volumeName && linkTo({ kind: 'PersistentVolume', name: spec.volumeName }),
       };
     case 'secrets':
@@ -107,7 +107,7 @@ function About({ kind, object }) {
     ),
     ...(owner && { [owner.kind]: linkTo(owner) }),
     ...listOwnFacts({ kind, object, linkTo }),
-    Objects: served && <a href={linkToList(served)}>List them</a>,
+    Objects: served && <a href={linkToList(served)}>View all</a>,
   };
   return (
     <Card>

@@ -15,11 +15,11 @@ export function TerminalTab({ object, path }) {
   const actions = (
     <>
       {containers.length > 1 && <Select label="Container" value={container} options={containers} onChange={setContainer} />}
-      <Check label="For a screen reader" checked={screenReader} onChange={setScreenReader} />
+      <Check label="Screen reader mode" checked={screenReader} onChange={setScreenReader} />
       <button class="button primary" onClick={() => (setEnded(''), setShells(shells + 1))}>
         {shells ? 'Start another shell' : 'Start a shell'}
       </button>
-      <span class="muted">Shift+Tab leaves it.</span>
+      <span class="muted">Press Shift+Tab to leave the terminal.</span>
     </>
   );
   return (

@@ -9,7 +9,7 @@ export const loadEditor = () => import('../heavy/editor.jsx');
 export function CreatePage() {
   const namespace = useCluster().namespace || 'default';
   return (
-    <Page title="Create" below={`Paste one object or several. Those that name no namespace go to ${namespace}.`}>
+    <Page title="Create" below={`Paste one or more objects as YAML. Objects without a namespace are created in ${namespace}.`}>
       <Lazy load={loadEditor} />
     </Page>
   );

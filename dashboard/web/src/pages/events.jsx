@@ -53,12 +53,12 @@ export function EventTable({ namespace, fieldSelector, filter = '', limit, ofOne
                 {events.slice(0, limit).map(Row)}
               </Table>
             ) : (
-              <Empty>None in the last hour.</Empty>
+              <Empty>No events in the last hour.</Empty>
             )}
             {metadata.continue && (
               <p class="pager">
-                Only the first {maxRead} by name were read; newer ones may be missing. A namespace has fewer, and{' '}
-                <a href="#/logs?source=event">Logs</a> searches all.
+                Only the first {maxRead} events by name were loaded, so newer ones may be missing. Select a namespace, or search
+                all events in <a href="#/logs?source=event">Logs</a>.
               </p>
             )}
           </>
@@ -82,7 +82,7 @@ export function EventsPage({ query }) {
     </>
   );
   return (
-    <Page title="Events" below={`${describeScope(namespace)}, the newest hundred`}>
+    <Page title="Events" below={`${describeScope(namespace)}, latest 100`}>
       <Card flush actions={tools}>
         <EventTable namespace={namespace} fieldSelector={query.warnings && 'type=Warning'} filter={query.filter} limit={100} />
       </Card>

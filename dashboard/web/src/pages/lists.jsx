@@ -10,7 +10,7 @@ import { linkToList, replaceQuery } from '../router.js';
 export const workloadKinds = ['deployments.apps', 'statefulsets.apps', 'daemonsets.apps', 'cronjobs.batch', 'jobs.batch'];
 
 /** Returns where a page looks, in words. */
-export const describeScope = (namespace) => (namespace ? `In the namespace ${namespace}` : 'In all namespaces');
+export const describeScope = (namespace) => (namespace ? `In namespace ${namespace}` : 'In all namespaces');
 
 /** Lists the objects of one kind. */
 export function ListPage({ kind, query }) {
@@ -19,12 +19,12 @@ export function ListPage({ kind, query }) {
   const tools = (
     <>
       <SearchField label="Filter by any column" value={query.filter} onChange={(filter) => replaceQuery({ filter })} />
-      <SearchField label="Labels, as app=web" value={query.labels} onChange={(labels) => replaceQuery({ labels })} />
+      <SearchField label="Labels, e.g. app=web" value={query.labels} onChange={(labels) => replaceQuery({ labels })} />
       <Check label="All columns" checked={wide} onChange={setWide} />
     </>
   );
   return (
-    <Page title={formatPlural(kind)} below={kind.namespaced ? describeScope(namespace) : 'Of the whole cluster'}>
+    <Page title={formatPlural(kind)} below={kind.namespaced ? describeScope(namespace) : 'Cluster-wide'}>
       {can('list', kind) ? (
         <Card flush actions={tools}>
           <ObjectTable
@@ -34,7 +34,7 @@ export function ListPage({ kind, query }) {
           />
         </Card>
       ) : (
-        <Empty>You may not list {formatPlural(kind)} here.</Empty>
+        <Empty>You do not have permission to list {formatPlural(kind)} here.</Empty>
       )}
     </Page>
   );
@@ -71,11 +71,11 @@ export function KindsPage({ query }) {
   const shown = [...kinds.values()].filter((kind) => can('list', kind) && matches([kind.id, ...kind.shortNames].join(' ')));
   return (
     <Page
-      title="All kinds"
-      below="All that this cluster serves and you may list"
-      actions={<SearchField label="Filter kinds" value={query.filter} onChange={(filter) => replaceQuery({ filter })} />}
+      title="All resources"
+      below="All resource types that you can list in this cluster"
+      actions={<SearchField label="Filter resource types" value={query.filter} onChange={(filter) => replaceQuery({ filter })} />}
     >
-      {!shown.length && <Empty>There is none.</Empty>}
+      {!shown.length && <Empty>No resource types found.</Empty>}
       <div class="kinds">
         {[...new Set(shown.map((kind) => kind.group))].map((group) => (
           <Card key={group} title={group || 'core'}>

@@ -32,11 +32,11 @@ export function Login({ reason, onUser }) {
         <p id="how" class="muted">
           {isLocal ? (
             <>
-              The newest one that <code>skein ui</code> has printed.
+              Enter the latest code printed by <code>skein ui</code>.
             </>
           ) : (
             <>
-              That of a service account, from <code>skein kubectl create token NAME</code>, or an ID token of your identity
+              Enter a service account token from <code>skein kubectl create token NAME</code>, or an ID token from your identity
               provider.
             </>
           )}
@@ -50,7 +50,7 @@ export function Login({ reason, onUser }) {
               Use this browser’s client certificate
             </button>
             <p class="muted">
-              With a kubeconfig, <code>skein ui</code> signs you in.
+              If you have a kubeconfig, run <code>skein ui</code> to sign in.
             </p>
           </>
         )}

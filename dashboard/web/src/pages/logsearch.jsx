@@ -13,7 +13,7 @@ const ages = [
   ['3600', 'Last hour'],
   ['21600', 'Last 6 hours'],
   ['86400', 'Last day'],
-  ['all', 'All that is kept'],
+  ['all', 'All time'],
 ];
 const sources = [
   ['container', 'Containers'],
@@ -35,7 +35,7 @@ export function KeptLogs({ title, search, age, tools }) {
   if (error?.code === 404)
     return (
       <Card title={title}>
-        <Empty>This mesh keeps no logs. A pod that exists shows its own.</Empty>
+        <Empty>Log storage is turned off in this cluster. You can still read the logs of an existing pod on its page.</Empty>
       </Card>
     );
   return (
@@ -53,7 +53,7 @@ export function KeptLogs({ title, search, age, tools }) {
       {value?.missing?.length > 0 && (
         <Notice level="busy">Lines may be missing: no answer from {value.missing.join(', ')}.</Notice>
       )}
-      <LogLines lines={lines} empty={value ? 'No line was found.' : !error && 'Searching…'} />
+      <LogLines lines={lines} empty={value ? 'No matching lines.' : !error && 'Searching…'} />
       {(value?.more || until) && (
         <div class="pager">
           <button class="button" disabled={!value?.more} onClick={() => setPaging({ id, until: lines[0].time })}>
@@ -74,15 +74,15 @@ export function LogsPage({ query: { words, pod, selector, source = 'container', 
   const bind = (name) => (value) => replaceQuery({ [name]: value });
   const tools = (
     <>
-      <SearchField label="Words" value={words} onChange={bind('words')} />
-      <SearchField label="Pod, as web-*" value={pod} onChange={bind('pod')} />
-      <SearchField label="Labels, as app=web" value={selector} onChange={bind('selector')} />
+      <SearchField label="Search text" value={words} onChange={bind('words')} />
+      <SearchField label="Pod, e.g. web-*" value={pod} onChange={bind('pod')} />
+      <SearchField label="Labels, e.g. app=web" value={selector} onChange={bind('selector')} />
       <Select label="Source" value={source} options={sources} onChange={bind('source')} />
       <Select label="Time" value={age} options={ages} onChange={bind('age')} />
     </>
   );
   return (
-    <Page title="Logs" below={`${describeScope(namespace)}, deleted pods included`}>
+    <Page title="Logs" below={`${describeScope(namespace)}, including deleted pods`}>
       <KeptLogs search={{ namespace, words, pod, selector, source }} age={age} tools={tools} />
     </Page>
   );

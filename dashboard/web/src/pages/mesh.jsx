@@ -13,7 +13,7 @@ function PeerTable({ mesh }) {
   const { kinds, can } = useCluster();
   const nodes = kinds.get('nodes');
   return (
-    <Table label="Peers" heads={['Name', 'Status', 'Since', 'Address', 'Class', 'Votes', 'Leads', 'Disk', 'Version']}>
+    <Table label="Peers" heads={['Name', 'Status', 'Since', 'Address', 'Class', 'Voter', 'Roles', 'Disk', 'Version']}>
       {listMachines(mesh).map((peer) => {
         const used = peer.disk?.sizeBytes ? Math.round(100 - (100 * peer.disk.freeBytes) / peer.disk.sizeBytes) : null;
         return (
@@ -55,17 +55,17 @@ function Mesh({ mesh }) {
   const peer = machines.find((p) => p.name === chosen) ?? machines[0];
   const [problems, level, voters] = [listMeshProblems(mesh), judgeMesh(mesh), machines.filter(isVoter)];
   const facts = {
-    Votes: `${voters.filter((p) => p.answers).length} of ${voters.length} answer, ${Math.floor(voters.length / 2) + 1} needed`,
+    Voters: `${voters.filter((p) => p.answers).length} of ${voters.length} reachable, ${Math.floor(voters.length / 2) + 1} needed`,
     'Store leader': mesh.leaders.store || 'none',
     Scheduler: mesh.leaders.scheduler || 'none',
     Controllers: mesh.leaders.controllers || 'none',
-    'Address of the API': mesh.vip && `${mesh.vip.address} at ${mesh.vip.peer || 'no peer'}`,
-    'Newest backup': mesh.backups?.newest && (
+    'API address': mesh.vip && `${mesh.vip.address} on ${mesh.vip.peer || 'no peer'}`,
+    'Latest backup': mesh.backups?.newest && (
       <>
         <Age of={mesh.backups.newest} /> ago
       </>
     ),
-    Keys: mesh.rotation,
+    'Key rotation': mesh.rotation,
   };
   return (
     <>
@@ -77,12 +77,12 @@ function Mesh({ mesh }) {
         <Facts facts={facts} />
       </Card>
       {problems.length > 0 && (
-        <Card flush title="What is wrong">
+        <Card flush title="Problems">
           <Problems problems={problems} />
         </Card>
       )}
       <div class="halves">
-        <Card title="Who sees whom">
+        <Card title="Connectivity">
           <MeshGraph mesh={mesh} chosen={peer.name} onChoose={choose} />
           <SightTable mesh={mesh} />
         </Card>
@@ -104,9 +104,14 @@ function Mesh({ mesh }) {
 export function MeshPage() {
   const live = useMesh();
   return (
-    <Page title="Mesh" below={live.value && `Cluster ${live.value.cluster.slice(0, 8)}, as ${live.value.answered} sees it`}>
+    <Page
+      title="Cluster status"
+      below={live.value && `Cluster ${live.value.cluster.slice(0, 8)}, as seen from ${live.value.answered}`}
+    >
       <Loaded live={live}>
-        {(mesh) => (mesh ? <Mesh mesh={mesh} /> : <Empty>You may not see the mesh: that needs get on /mesh/v1/status.</Empty>)}
+        {(mesh) =>
+          mesh ? <Mesh mesh={mesh} /> : <Empty>To see the cluster status, you need permission to get /mesh/v1/status.</Empty>
+        }
       </Loaded>
     </Page>
   );

@@ -39,17 +39,23 @@ async function forecastPods(kinds, node, signal) {
   return [
     {
       level: pods.length ? 'plain' : 'good',
-      title: `${metadata.continue ? 'More than ' : ''}${pods.length ? count(pods.length, 'pod') : 'No pod'} would end`,
+      title: `${metadata.continue ? 'More than ' : ''}${pods.length ? count(pods.length, 'pod') : 'No pods'} would stop`,
     },
     ...[...new Set(outages.map((o) => o.kind))].map((k) => {
       const all = outages.filter((o) => o.kind === k).map((o) => o.meta);
-      return describe('busy', `${count(all.length, k.name)} would have no ready pod`, 'Until their pods run elsewhere.', k, all);
+      return describe(
+        'busy',
+        `${count(all.length, k.name)} would have no ready pods`,
+        'Until their pods start on another node.',
+        k,
+        all,
+      );
     }),
-    describe('busy', `${count(bare.length, 'pod')} would not come back`, 'No controller replaces them.', kind, bare),
+    describe('busy', `${count(bare.length, 'pod')} would not be recreated`, 'They have no controller.', kind, bare),
     describe(
       'busy',
       `${count(withClaims.length, 'pod')} with volumes may have to wait`,
-      'A volume on this machine’s disk has no copy.',
+      'Volumes on this machine’s disk are not replicated.',
       kind,
       withClaims,
     ),

@@ -21,13 +21,14 @@ export function MeshGraph({ mesh, chosen, onChoose }) {
     return { peer, x: 220 + (n > 1) * 140 * Math.cos(angle), y: (n === 3 ? 152 : 130) + (n > 1) * 88 * Math.sin(angle) };
   });
   const links = placed.flatMap((a, i) => placed.slice(0, i).map((b) => ({ a, b, sight: judgeLink(mesh, a.peer, b.peer) })));
-  const describe = (peer) => (peer.witness ? 'witness' : peer.raft === 'leader' ? 'leader' : isVoter(peer) ? 'voter' : 'no vote');
+  const describe = (peer) =>
+    peer.witness ? 'witness' : peer.raft === 'leader' ? 'leader' : isVoter(peer) ? 'voter' : 'non-voter';
   return (
     <svg
       class="graph"
       viewBox="0 0 440 260"
       role="img"
-      aria-label={`${links.filter((l) => l.sight === 'no').length} of ${links.length} links between peers are cut`}
+      aria-label={`${links.filter((l) => l.sight === 'no').length} of ${links.length} links between peers are down`}
     >
       {links.map(({ a, b, sight }) => (
         <line class={sight} x1={a.x} y1={a.y} x2={b.x} y2={b.y} />
@@ -63,7 +64,7 @@ export function MeshGraph({ mesh, chosen, onChoose }) {
 /** Lists for each machine whom it sees and whom it misses, by its own account. */
 export function SightTable({ mesh }) {
   return (
-    <Table label="Who sees whom" heads={['Peer', 'Sees', 'Misses']}>
+    <Table label="Connectivity" heads={['Peer', 'Can reach', 'Cannot reach']}>
       {listServers(mesh).map((from) => {
         const others = listMachines(mesh).filter((to) => to !== from);
         const list = (sight) =>
@@ -81,7 +82,7 @@ export function SightTable({ mesh }) {
               </>
             ) : (
               <td colSpan={2} class="muted">
-                cut off from {mesh.answered}, or down: it cannot be asked
+                unknown: down, or unreachable from {mesh.answered}
               </td>
             )}
           </tr>

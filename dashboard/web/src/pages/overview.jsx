@@ -13,7 +13,7 @@ import { describeScope, workloadKinds } from './lists.jsx';
 /** Returns the problem of a mesh that has lost its quorum, or would at the next failure; else none. */
 function listQuorumProblems(mesh) {
   const isAtRisk = !mesh.quorum || (mesh.tolerates === 0 && mesh.store.voters?.length > 1);
-  return isAtRisk ? [{ level: 'bad', title: `The mesh: ${mesh.outlook}` }] : [];
+  return isAtRisk ? [{ level: 'bad', title: `Cluster: ${mesh.outlook}` }] : [];
 }
 
 function Tile({ title, href, part, whole, note, level = part < whole ? 'busy' : 'good' }) {
@@ -49,7 +49,7 @@ function Tiles({ mesh, survey = {} }) {
       )}
       {workloads.length > 0 && (
         <Tile
-          title="Workloads well"
+          title="Workloads healthy"
           href="#/workloads"
           part={sum('total') - sum('troubled')}
           whole={sum('total')}
@@ -62,7 +62,7 @@ function Tiles({ mesh, survey = {} }) {
           href="#/r/pods"
           part={pods.running}
           whole={pods.total}
-          note="the others wait, fail or have ended"
+          note="the rest are pending, failing or finished"
           level={pods.problems.length ? 'busy' : 'good'}
         />
       )}
@@ -91,21 +91,22 @@ export function OverviewPage() {
     return (
       <Page title="Overview" below={describeScope(namespace)}>
         <Empty>
-          You may list no pods or workloads here. <a href="#/kinds">All kinds</a> has what you may see.
+          You do not have permission to list pods or workloads here. <a href="#/kinds">All resources</a> shows what you can
+          access.
         </Empty>
       </Page>
     );
   }
   return (
     <Page title="Overview" below={describeScope(namespace)}>
-      <Card flush title={problems.length > 0 && 'What is wrong'}>
+      <Card flush title={problems.length > 0 && 'Problems'}>
         {problems.length > 0 && <Problems problems={problems} />}
         <Loaded live={survey}>
           {() =>
             !problems.length && (
               <div class="all-well">
                 <Icon name="good" />
-                <h2>Nothing is wrong</h2>
+                <h2>No problems found</h2>
               </div>
             )
           }
@@ -114,7 +115,7 @@ export function OverviewPage() {
       <Tiles mesh={mesh} survey={survey.value} />
       {(namespace || clusterWide) && (
         <Figures
-          title={namespace ? 'Usage of the pods' : 'Usage of all machines'}
+          title={namespace ? 'Pod usage' : 'Cluster usage'}
           subject={{ kind: kinds.get(namespace ? 'pods' : 'nodes'), namespace }}
         />
       )}

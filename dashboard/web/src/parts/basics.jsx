@@ -172,7 +172,7 @@ export function SearchField({ label, value = '', onChange }) {
 export function Lazy({ load, ...props }) {
   const [{ Part, error }, setState] = useState({});
   useEffect(() => {
-    const failure = { message: 'This part cannot be loaded. After an upgrade of the peer, reload the page.' };
+    const failure = { message: 'This part of the page failed to load. If the peer was upgraded, reload the page.' };
     load().then(
       (module) => setState({ Part: module.default }),
       () => setState({ error: failure }),

@@ -43,7 +43,7 @@ function Figure({ title, lines = {}, now, format }) {
           {drawn.length ? (
             <Lazy load={loadChart} title={title} lines={drawn} format={format} />
           ) : (
-            <p class="empty">Nothing measured in this time.</p>
+            <p class="empty">No data in this time range.</p>
           )}
         </div>
       )}
@@ -63,7 +63,7 @@ export function Figures({ subject, title = 'Usage' }) {
   const { history = wasShown ? {} : undefined, now } = value ?? {};
   if (now) {
     return (
-      <Card title={`${title} now`}>
+      <Card title={`${title} (current)`}>
         <div class="figures">
           <Figure title="CPU" now={now.cpu} format={formatCores} />
           <Figure title="Memory" now={now.memory} format={formatBytes} />

@@ -17,13 +17,13 @@ const groups = {
     'gateways.gateway.networking.k8s.io',
     'httproutes.gateway.networking.k8s.io',
   ],
-  'Settings and data': ['configmaps', 'secrets', 'persistentvolumeclaims', 'horizontalpodautoscalers.autoscaling'],
+  'Config and storage': ['configmaps', 'secrets', 'persistentvolumeclaims', 'horizontalpodautoscalers.autoscaling'],
   Cluster: ['nodes', 'namespaces', 'customresourcedefinitions.apiextensions.k8s.io'],
 };
 const shortTitles = {
   PersistentVolumeClaims: 'Volume claims',
   HorizontalPodAutoscalers: 'Autoscalers',
-  CustomResourceDefinitions: 'Custom kinds',
+  CustomResourceDefinitions: 'Custom resources',
 };
 
 /** Returns the pages that the user may see, as {title, href, icon}. */
@@ -31,12 +31,12 @@ function listPages({ kinds, can, canGet }) {
   const mayList = (id) => can('list', kinds.get(id));
   return [
     { title: 'Overview', href: '#/', icon: 'overview' },
-    canGet('/mesh/v1/status') && { title: 'Mesh', href: '#/mesh', icon: 'mesh' },
+    canGet('/mesh/v1/status') && { title: 'Cluster status', href: '#/mesh', icon: 'mesh' },
     workloadKinds.some(mayList) && { title: 'Workloads', href: '#/workloads', icon: 'workloads' },
     mayList('pods') && { title: 'Pods', href: '#/r/pods', icon: 'pod' },
     mayList('events') && { title: 'Events', href: '#/events', icon: 'events' },
     can('get', kinds.get('pods'), { subresource: 'log' }) && { title: 'Logs', href: '#/logs', icon: 'logs' },
-    { title: 'All kinds', href: '#/kinds', icon: 'kinds' },
+    { title: 'All resources', href: '#/kinds', icon: 'kinds' },
   ].filter(Boolean);
 }
 

@@ -126,7 +126,7 @@ export function ObjectTable({ list, filter, wide, limit = 100, polled, frame = (
           No {formatPlural(list.kind)} {filter ? 'match' : 'here'}.
         </Empty>
       )}
-      {page.more && <p class="pager">The first {limit} that match. More words narrow it down.</p>}
+      {page.more && <p class="pager">Showing the first {limit} matches. Add words to narrow the filter.</p>}
       {(page.next || tokens.length > 0) && (
         <Pager
           page={page}

@@ -79,7 +79,7 @@ export function Search({ pages, onClose }) {
   const kindHits = text ? listable.filter((kind) => matches([kind.id, ...kind.shortNames].join(' '))).slice(0, hitsOfKind) : [];
   const hits = [
     ...pages.filter((page) => matches(page.title)).map((page) => ({ ...page, note: 'Page' })),
-    ...kindHits.map((kind) => ({ title: formatPlural(kind), note: kind.group || 'Kind', href: linkToList(kind) })),
+    ...kindHits.map((kind) => ({ title: formatPlural(kind), note: kind.group || 'Resource type', href: linkToList(kind) })),
     ...objects.hits,
   ].slice(0, maxHits);
   const open = (hit) => {
@@ -103,7 +103,7 @@ export function Search({ pages, onClose }) {
           aria-expanded="true"
           aria-controls="hits"
           aria-activedescendant={hits[active] && `hit-${active}`}
-          placeholder="The name of anything, a kind, a page"
+          placeholder="Search objects, resource types and pages"
           spellcheck={false}
           autocapitalize="off"
           value={text}
