@@ -17,12 +17,12 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write docs/reference/metrics.md anew")
+var update = flag.Bool("update", false, "write docs/reference/metrics.md again")
 
 const metricsHead = `# Metrics
 
-Made of the code by ` + "`go test . -update`" + `. [Where each is served](../operate/monitoring.md#for-a-prometheus-of-your-own). The API server has those of
-Kubernetes' library besides, as apiserver_request_total; all have those of Go's runtime and of the process.
+Generated from the code by ` + "`go test . -update`" + `. See [where each metric is served](../operate/monitoring.md#for-a-prometheus-of-your-own).
+The API server also exports the standard Kubernetes metrics, such as apiserver_request_total. Every endpoint also exports Go runtime and process metrics.
 `
 
 var metricName = regexp.MustCompile(`^[a-z]+(_[a-z0-9]+)+$`)
@@ -55,7 +55,7 @@ func TestTheReferenceOfMetricsIsThatOfTheCode(t *testing.T) {
 	}
 	page := metricsHead
 	for _, part := range slices.Sorted(maps.Keys(byPart)) {
-		page += "\n## " + part + "\n\n| metric | |\n|---|---|\n"
+		page += "\n## " + part + "\n\n| Metric | Description |\n|---|---|\n"
 		for _, name := range slices.Sorted(maps.Keys(byPart[part])) {
 			page += fmt.Sprintf("| `%s` | %s |\n", name, byPart[part][name])
 		}
@@ -64,7 +64,7 @@ func TestTheReferenceOfMetricsIsThatOfTheCode(t *testing.T) {
 		err = os.WriteFile("docs/reference/metrics.md", []byte(page), 0o644)
 	}
 	if have, _ := os.ReadFile("docs/reference/metrics.md"); string(have) != page {
-		t.Errorf("docs/reference/metrics.md is not what the code says: `go test . -update` (%v)", err)
+		t.Errorf("docs/reference/metrics.md is out of date: run `go test . -update` (%v)", err)
 	}
 }
 

@@ -45,7 +45,7 @@ func TestAPoolHasNoAddressOfSomebodyElse(t *testing.T) {
 	setVIP(t, f, "192.0.2.50")
 	for addresses, want := range map[string]string{
 		"192.0.2.48/30":                   "overlaps 192.0.2.50, the virtual address of the API",
-		"10.96.0.128/25":                  "overlaps 10.96.0.0/24, a range of cluster addresses",
+		"10.96.0.128/25":                  "overlaps 10.96.0.0/24, a service CIDR",
 		"192.0.2.0/28":                    "overlaps 192.0.2.11, the address of machine n1",
 		"192.0.2.79-192.0.2.99":           "overlaps 192.0.2.64/28 of the pool first",
 		"127.0.0.1":                       "must be unicast addresses that other machines can reach",

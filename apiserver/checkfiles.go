@@ -40,7 +40,7 @@ func (c *Config) CheckFiles(ctx context.Context) error {
 	}
 	var errs []error
 	chosen := c.pluginChoice()
-	const aKubeconfig = "a kubeconfig with the server to ask"
+	const aKubeconfig = "a kubeconfig that points to the webhook server"
 	all := []given{
 		{"admission-control-config-file", c.AdmissionFile, "an AdmissionConfiguration of apiserver.config.k8s.io/v1", func(string) error { return chosen.Check() }},
 		{"encryption-provider-config", c.EncryptionFile, "an EncryptionConfiguration of apiserver.config.k8s.io/v1", func(path string) error {
@@ -61,7 +61,7 @@ func (c *Config) CheckFiles(ctx context.Context) error {
 			return err
 		}}, given{"audit-webhook-config-file", c.Audit.WebhookOptions.ConfigFile, aKubeconfig, checkKubeconfig})
 		if at, err := os.Stat(c.Audit.LogOptions.Path); err == nil && at.IsDir() {
-			errs = append(errs, &FileError{Flag: "audit-log-path", Path: c.Audit.LogOptions.Path, wants: "one that is written to, in a directory of its own", err: errors.New("is a directory")})
+			errs = append(errs, &FileError{Flag: "audit-log-path", Path: c.Audit.LogOptions.Path, wants: "a writable file in a directory of its own", err: errors.New("is a directory")})
 		}
 	}
 	if c.AdmissionFile == "" { // else it is checked with the file

@@ -64,7 +64,7 @@ func (s *fastPath) replaceCreates(g *genericapiserver.GenericAPIServer, core *ge
 		}
 		scope.FieldManager, err = managedfields.NewDefaultFieldManager(types, scope.UnsafeConvertor, core.Scheme, core.Scheme, scope.Kind, scope.HubGroupVersion, sub, reset)
 		if err != nil {
-			return fmt.Errorf("make field manager of %s: %w", path, err)
+			return fmt.Errorf("create field manager for %s: %w", path, err)
 		}
 		s.routes[target] = newCreateRoute(storage, scope, chain, s.routes[target])
 	}

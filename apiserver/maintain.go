@@ -24,7 +24,7 @@ func (s *Server) maintainObjects(ctx context.Context) error {
 		g.Go(func() error { return s.tokens.RecordUses(ctx, s.ClientConfig(selfUser)) })
 	}
 	g.Go(func() error {
-		if err := retry.UntilDone(ctx, s.cfg.Log, "create the first objects", s.createFirstObjects); err != nil {
+		if err := retry.UntilDone(ctx, s.cfg.Log, "create the bootstrap objects", s.createFirstObjects); err != nil {
 			return nil //nolint:nilerr // ctx ended
 		}
 		g.Go(func() error { return s.fairness.MaintainFlows(ctx) })

@@ -287,7 +287,7 @@ func (s *Server) checkBootstrapped(*http.Request) error {
 	case <-s.milestones.bootstrapped:
 		return nil
 	default:
-		return errors.New("the cluster's first objects are not there yet")
+		return errors.New("the cluster's bootstrap objects have not been created yet")
 	}
 }
 

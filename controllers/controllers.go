@@ -111,21 +111,21 @@ func New(cfg Config) (*Controllers, error) {
 		}
 		access, err := cfg.As(m.userName())
 		if err != nil {
-			return nil, fmt.Errorf("make clients of %s for user %s: %w", m.name, m.userName(), err)
+			return nil, fmt.Errorf("create clients of %s for user %s: %w", m.name, m.userName(), err)
 		}
 		if m.allKinds && access.Metadata == nil {
 			continue
 		}
 		c, err := m.make(access)
 		if err != nil {
-			return nil, fmt.Errorf("make %s: %w", m.name, err)
+			return nil, fmt.Errorf("create %s: %w", m.name, err)
 		}
 		c.Recorder, c.Workers = access.Recorder, cmp.Or(cfg.Options.workers[m.name], c.Workers)
 		all = append(all, c)
 	}
 	loop, err := run.New(run.Config{Controllers: all, Log: cfg.Log, MinRevision: cfg.MinRevision})
 	if err != nil {
-		return nil, fmt.Errorf("make loop: %w", err)
+		return nil, fmt.Errorf("create controller loop: %w", err)
 	}
 	return &Controllers{loop: loop}, nil
 }

@@ -47,7 +47,7 @@ func ParseOptions(list []string) (*Options, error) {
 		flag, value, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
 		set, ok := setters[flag]
 		if !ok {
-			return nil, hint.Add(fmt.Errorf("%s: %s", flag, explainRefusal(flag)), "leave it out; docs/reference/controllers.md lists the options")
+			return nil, hint.Add(fmt.Errorf("%s: %s", flag, explainRefusal(flag)), "remove it; docs/reference/controllers.md lists the options")
 		}
 		if err := set(value); err != nil {
 			return nil, fmt.Errorf("%s=%s: %w", flag, value, err)
@@ -131,15 +131,15 @@ func listWorkerFlags() map[string]string {
 // explainRefusal says why a flag is not honoured. The first row with a part of its name counts.
 func explainRefusal(flag string) string {
 	for _, row := range []struct{ parts, reason string }{
-		{"kubeconfig master kube-api- leader-elect controller-start use-service-account", "the controllers run in the daemon, each as a user of its own, on the peer that has their role"},
-		{"cert-file key-file ca-file", "the mesh has its own keys"},
+		{"kubeconfig master kube-api- leader-elect controller-start use-service-account", "the controllers run inside the daemon of the peer that holds the controllers role, each as its own user"},
+		{"cert-file key-file ca-file", "the cluster manages its own keys"},
 		{"cidr service-cluster-ip-range", "peers get their ranges when they join, from --cluster-cidr and --service-cidr"},
-		{"node-monitor node-startup", "the peers' own probes tell who lives"},
-		{"secondary-node large-cluster", "while most nodes are lost nothing is evicted, whatever their number and zones"},
-		{"sync-period reconcile-sync batch-period", "the controller acts on each change at once, and has no such period"},
-		{"pv-recycler flex-volume provision", "volumes are made and emptied by their drivers alone"},
-		{"cloud cluster-name route-", "--cloud-provider and --cloud-config are flags of the peer; the cloud's controllers have no others"},
-		{"controllers enable-garbage-collector", "--controllers says which controllers run"},
+		{"node-monitor node-startup", "the peers detect failed nodes with their own probes"},
+		{"secondary-node large-cluster", "nothing is evicted while most nodes are lost, regardless of cluster size and zones"},
+		{"sync-period reconcile-sync batch-period", "the controller reacts to each change immediately and has no such period"},
+		{"pv-recycler flex-volume provision", "volumes are provisioned and recycled only by their drivers"},
+		{"cloud cluster-name route-", "--cloud-provider and --cloud-config are flags of the peer; the cloud controllers have no other options"},
+		{"controllers enable-garbage-collector", "use --controllers to choose which controllers run"},
 		{"concurrent- mirroring-max", "that number is fixed"},
 	} {
 		for part := range strings.FieldsSeq(row.parts) {

@@ -25,7 +25,7 @@ func TestEachFlagIsHonouredOrRefusedByName(t *testing.T) {
 		"max-endpoints-per-slice=1001":             "max-endpoints-per-slice=1001: want a value from 1 to 1000",
 		"concurrent-job-syncs":                     "want a value from 1",
 		"cluster-signing-duration=1y":              "want a value from 10m0s",
-		"node-monitor-grace-period=20s":            "node-monitor-grace-period: the peers' own probes",
+		"node-monitor-grace-period=20s":            "node-monitor-grace-period: the peers detect failed nodes with their own probes",
 		"cluster-signing-key-file=/x":              "its own keys",
 		"speed=11":                                 "speed: the controllers have no such option",
 	} {
@@ -38,8 +38,8 @@ func TestEachFlagIsHonouredOrRefusedByName(t *testing.T) {
 func TestWhoNamesAControllerWithoutWorkIsTold(t *testing.T) {
 	for list, want := range map[string]string{
 		"*":                            "[]",
-		"*,-nodeipam":                  "[naming node-ipam-controller has no effect: ",
-		"*,selinux-warning-controller": "[naming selinux-warning-controller has no effect: ",
+		"*,-nodeipam":                  "[listing node-ipam-controller has no effect: ",
+		"*,selinux-warning-controller": "[listing selinux-warning-controller has no effect: ",
 		"*,-nodelifecycle":             "[taint-eviction-controller does not run",
 		"nodelifecycle":                "[without taint-eviction-controller",
 	} {

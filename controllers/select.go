@@ -30,7 +30,7 @@ func Select(list []string) (Selection, error) {
 		}
 		full, ok := resolveControllerName(name)
 		if !ok {
-			return Selection{}, fmt.Errorf("%w: %q; known are *, %s", ErrUnknownController, name, strings.Join(Names(), ", "))
+			return Selection{}, fmt.Errorf("%w: %q; valid names are *, %s", ErrUnknownController, name, strings.Join(Names(), ", "))
 		}
 		if s.on[full] || s.off[full] { // the first mention counts, as upstream
 			continue
@@ -77,14 +77,14 @@ const nodeLifecycle, taintEviction = "node-lifecycle-controller", "taint-evictio
 func (s Selection) Notes() (notes []string) {
 	for _, name := range Names() {
 		if why, ok := listWorkless()[name]; ok && (s.on[name] || s.off[name]) {
-			notes = append(notes, fmt.Sprintf("naming %s has no effect: %s", name, why))
+			notes = append(notes, fmt.Sprintf("listing %s has no effect: %s", name, why))
 		}
 	}
 	switch {
 	case s.Runs(taintEviction) && !s.Runs(nodeLifecycle):
-		notes = append(notes, taintEviction+" does not run: it is a part of "+nodeLifecycle)
+		notes = append(notes, taintEviction+" does not run: it is part of "+nodeLifecycle)
 	case !s.Runs(taintEviction) && s.Runs(nodeLifecycle):
-		notes = append(notes, "without "+taintEviction+" the pods of a lost machine are not replaced, those of StatefulSets neither")
+		notes = append(notes, "without "+taintEviction+" the pods of a lost machine are not replaced, including those of StatefulSets")
 	}
 	return notes
 }
@@ -92,8 +92,8 @@ func (s Selection) Notes() (notes []string) {
 // listWorkless returns upstream's controllers that have no work in a mesh, each with the reason.
 func listWorkless() map[string]string {
 	return map[string]string{
-		"ttl-controller":                              "it tells kubelets how long to cache Secrets and ConfigMaps, and ours follow them",
-		"node-ipam-controller":                        "a peer always gets its range of pod addresses when it joins, and no other node gets one",
+		"ttl-controller":                              "it tells kubelets how long to cache Secrets and ConfigMaps, but Skein's kubelets watch them",
+		"node-ipam-controller":                        "a peer always gets its pod CIDR when it joins, and no other node gets one",
 		"storageversion-garbage-collector-controller": "the API that it cleans up, internal.apiserver.k8s.io, is not served",
 		"resourcepoolstatusrequest-controller":        "its API is alpha and not served",
 		"selinux-warning-controller":                  "no volume is mounted with an SELinux label, so none can conflict",

@@ -91,7 +91,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case strings.HasPrefix(path, linkPath) && s.local == nil:
 		s.serveSandboxedLink(w, r)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
-		writeStatus(w, http.StatusMethodNotAllowed, "the page is only read")
+		writeStatus(w, http.StatusMethodNotAllowed, "the page can only be read")
 	case path == Path:
 		servePage(w, s.local != nil)
 	case strings.HasPrefix(path, assetsPath):

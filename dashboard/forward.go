@@ -38,11 +38,11 @@ type linkedPath struct {
 func (s *server) forwardToPort(w http.ResponseWriter, r *http.Request, at linkedPath) {
 	l := s.links.findLink(at.id, findClient(r))
 	if l == nil {
-		http.Error(w, "This link has expired, or was made on another machine. The dashboard makes a new one.", http.StatusNotFound)
+		http.Error(w, "This link has expired or was created on another machine. Create a new one in the dashboard.", http.StatusNotFound)
 		return
 	}
 	if slices.Contains(strings.Split(at.path, "/"), "..") {
-		http.Error(w, "The path leaves the link.", http.StatusBadRequest)
+		http.Error(w, "The path is outside this link.", http.StatusBadRequest)
 		return
 	}
 	out := l.credential.authenticateRequest(r, l.target+at.path)

@@ -53,7 +53,7 @@ type linkRequest struct {
 func (l linkRequest) proxyPath() (string, error) {
 	problems := slices.Concat(validation.IsDNS1123Label(l.Namespace), validation.IsDNS1123Subdomain(l.Name), validation.IsValidPortNum(l.Port))
 	if len(problems) > 0 || l.Resource != "pods" && l.Resource != "services" {
-		return "", errors.New("a link needs the namespace, the name and a port of a pod or Service")
+		return "", errors.New("a link needs the namespace, name and port of a pod or Service")
 	}
 	scheme := ""
 	if l.TLS {
@@ -102,7 +102,7 @@ func (s *server) reviewUser(r *http.Request, c credential) (string, error) {
 	s.api.ServeHTTP(reply, ask)
 	var review authenticationv1.SelfSubjectReview
 	if json.Unmarshal(reply.Bytes(), &review) != nil || review.Status.UserInfo.Username == "" {
-		return "", errors.New("the API does not know the user")
+		return "", errors.New("the API does not recognize the user")
 	}
 	return review.Status.UserInfo.Username, nil
 }

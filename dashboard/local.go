@@ -163,10 +163,10 @@ func (l *Local) admitBrowser(r *http.Request, code string) (string, error) {
 		l.code = rand.Text()
 		l.cfg.ShowCode(l.code)
 	case code != "":
-		return "", errors.New("this is not the newest code that `skein ui` has printed")
+		return "", errors.New("this is not the latest code printed by `skein ui`")
 	case time.Now().Before(l.expectedUntil) && isConnectionOf(r, l.expectedUID):
 	default:
-		return "", errors.New("this browser needs the code that `skein ui` has printed")
+		return "", errors.New("this browser needs the code printed by `skein ui`")
 	}
 	l.expectedUntil = time.Time{}
 	return l.token, nil

@@ -28,7 +28,7 @@ const (
 	sessionLife     = 12 * time.Hour
 )
 
-var errNoSession = errors.New("the session is over: sign in again")
+var errNoSession = errors.New("the session has expired: sign in again")
 
 // session is the content of the sealed part.
 type session struct {
@@ -55,7 +55,7 @@ func (s *server) logIn(w http.ResponseWriter, r *http.Request) {
 		token, err = s.local.admitBrowser(r, in.Token)
 		namespace = s.local.cfg.Namespace
 	} else if token == "" && !hasCertificate(r) {
-		err = errors.New("the browser has shown no client certificate")
+		err = errors.New("the browser did not present a client certificate")
 	}
 	if err != nil {
 		writeStatus(w, http.StatusUnauthorized, err.Error())
@@ -151,7 +151,7 @@ func newCipher(key string) (cipher.AEAD, error) {
 	sum := sha256.Sum256([]byte(key))
 	block, err := aes.NewCipher(sum[:])
 	if err != nil {
-		return nil, fmt.Errorf("make cipher: %w", err)
+		return nil, fmt.Errorf("create cipher: %w", err)
 	}
 	return cipher.NewGCMWithRandomNonce(block)
 }

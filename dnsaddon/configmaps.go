@@ -132,7 +132,7 @@ func (f *configFollower) update(ctx context.Context) {
 	if !maps.Equal(files, f.inEffect) {
 		f.inEffect = files
 		f.apply(c)
-		f.log.InfoContext(ctx, "dns configuration read", "notCarriedOut", slices.Concat(remarks[configName], remarks[customName]))
+		f.log.InfoContext(ctx, "dns configuration loaded", "notCarriedOut", slices.Concat(remarks[configName], remarks[customName]))
 		select {
 		case f.applied <- struct{}{}:
 		default:
@@ -173,9 +173,9 @@ func decodeFiles(all []*corev1.ConfigMap, before map[configFile]string) (files m
 			switch {
 			case err != nil && before[file] != "" && errBefore == nil:
 				files[file] = before[file]
-				faults[m.Name] = append(faults[m.Name], fmt.Sprintf("%s, %v, so its earlier text stays in effect", key, err))
+				faults[m.Name] = append(faults[m.Name], fmt.Sprintf("%s, %v, so its previous version stays in effect", key, err))
 			case unreadable != nil:
-				faults[m.Name] = append(faults[m.Name], fmt.Sprintf("%s is left out: %v", key, unreadable))
+				faults[m.Name] = append(faults[m.Name], fmt.Sprintf("%s is ignored: %v", key, unreadable))
 			default:
 				files[file] = string(text)
 			}

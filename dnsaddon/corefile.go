@@ -64,7 +64,7 @@ func (r *corefileReader) readFiles() (*corefile, map[string][]string) {
 	}
 	for _, f := range r.listCustomFiles("") {
 		if !r.used[f] {
-			r.remarks[customName] = append(r.remarks[customName], f.key+" is not read: a key must end in .server or .override")
+			r.remarks[customName] = append(r.remarks[customName], f.key+" is ignored: a key must end in .server or .override")
 		}
 	}
 	if len(r.result.upstream) > 0 {
@@ -93,7 +93,7 @@ func (r *corefileReader) openFile(f configFile) []directive {
 	if err == nil {
 		return blocks
 	}
-	r.remarks[f.configMap] = append(r.remarks[f.configMap], fmt.Sprintf("%s, %v, so it is read as far as possible", f.key, err))
+	r.remarks[f.configMap] = append(r.remarks[f.configMap], fmt.Sprintf("%s, %v, so only the valid part is used", f.key, err))
 	return liftServerBlocks(blocks)
 }
 
@@ -107,7 +107,7 @@ func (r *corefileReader) readServerBlock(block directive) {
 		return
 	}
 	if len(block.block) == 0 {
-		r.addRemark(block, "%q has no effect: it is no server block with directives between { and }", strings.Join(block.words, " "))
+		r.addRemark(block, "%q has no effect: it is not a server block with directives between { and }", strings.Join(block.words, " "))
 		return
 	}
 	var zones []string
@@ -115,9 +115,9 @@ func (r *corefileReader) readServerBlock(block directive) {
 		its, port := parseZones(word)
 		switch {
 		case len(its) == 0:
-			r.addRemark(block, "%q is no domain", word)
+			r.addRemark(block, "%q is not a valid domain", word)
 		case port != 53 && r.file.configMap == customName: // beside the block for port 53, whose names it must not take
-			r.addRemark(block, "%q is left out: only port 53 is served", word)
+			r.addRemark(block, "%q is ignored: only port 53 is served", word)
 			continue
 		case port != 53:
 			r.addRemark(block, "%q is served on port 53", word)
@@ -189,7 +189,7 @@ func (r *corefileReader) readZones(d directive, ofBlock, words []string) (zones 
 			zones = append(zones, slices.DeleteFunc(slices.Clone(ofBlock), func(own string) bool { return !isSubdomain(own, zone) })...)
 		}
 		if len(zones) == before {
-			r.addRemark(d, "%s for %q has no effect: that is no domain of its server block", d.words[0], word)
+			r.addRemark(d, "%s for %q has no effect: that domain is not part of its server block", d.words[0], word)
 		}
 	}
 	return zones
@@ -198,7 +198,7 @@ func (r *corefileReader) readZones(d directive, ofBlock, words []string) (zones 
 // readImport passes the imports of coredns-custom, as k3s and AKS write them: its keys are read in any case.
 func (r *corefileReader) readImport(d directive) {
 	if pattern := d.words[len(d.words)-1]; path.Base(path.Dir(pattern)) != "custom" || !userfile.HasExtension(pattern, ".server", ".override") {
-		r.addRemark(d, "import of %q is not supported: write its lines here", pattern)
+		r.addRemark(d, "import of %q is not supported: paste its contents here", pattern)
 	}
 }
 
@@ -214,9 +214,9 @@ func (r *corefileReader) readForward(zones []string, d directive) {
 		switch {
 		case s == "/etc/resolv.conf": // the machine's resolvers, as without a configuration
 		case err != nil:
-			r.addRemark(d, "forward to %q is not supported: name an IP address", s)
+			r.addRemark(d, "forward to %q is not supported: use an IP address", s)
 		case slices.Contains(r.own, at.Addr()):
-			r.addRemark(d, "forward to %s is left out: that is the cluster DNS itself", s)
+			r.addRemark(d, "forward to %s is ignored: that is the cluster DNS itself", s)
 		default:
 			servers = append(servers, at)
 		}
@@ -229,7 +229,7 @@ func (r *corefileReader) readForward(zones []string, d directive) {
 		switch {
 		case r.forwarded[zone]:
 			if len(servers) > 0 {
-				r.addRemark(d, "forward has no effect for %q: an earlier one has that domain", zone)
+				r.addRemark(d, "forward has no effect for %q: an earlier forward already covers that domain", zone)
 			}
 		case zone == ".":
 			r.result.upstream = servers
@@ -239,7 +239,7 @@ func (r *corefileReader) readForward(zones []string, d directive) {
 			file := r.file
 			r.toMachine = append(r.toMachine, func() {
 				r.file = file
-				r.addRemark(d, `%q goes to the servers of "forward .", not to the machine's: name IP addresses`, zone)
+				r.addRemark(d, `%q goes to the servers of "forward .", not to the machine's resolvers: list IP addresses instead`, zone)
 			})
 		}
 		r.forwarded[zone] = true
@@ -252,7 +252,7 @@ func (r *corefileReader) readExternal(zones []string, d directive) {
 	case slices.Contains(zones, "."):
 		r.addRemark(d, "k8s_external needs a domain")
 	case len(d.block) > 0: // with "fallthrough" the domain has other names, which must not be denied
-		r.addRemark(d, "k8s_external is left out: its option %q is not supported", d.block[0].words[0])
+		r.addRemark(d, "k8s_external is ignored: its option %q is not supported", d.block[0].words[0])
 	default:
 		r.result.externalDomains = append(r.result.externalDomains, zones...)
 	}
@@ -272,7 +272,7 @@ func (r *corefileReader) readHosts(d directive) {
 			}
 			r.used[f] = true
 		} else if dir != "" {
-			r.addRemark(d, "hosts from the file %s is not supported: write the lines into the block", d.words[1])
+			r.addRemark(d, "hosts from the file %s is not supported: put the entries in the block", d.words[1])
 		}
 	}
 	reverse := !slices.ContainsFunc(lines, func(l directive) bool { return l.words[0] == "no_reverse" })
@@ -280,14 +280,14 @@ func (r *corefileReader) readHosts(d directive) {
 		a, err := netip.ParseAddr(l.words[0])
 		if err != nil {
 			if !slices.Contains([]string{"fallthrough", "ttl", "no_reverse", "reload"}, l.words[0]) {
-				r.addRemark(l, "hosts: %q is no address", l.words[0])
+				r.addRemark(l, "hosts: %q is not an IP address", l.words[0])
 			}
 			continue
 		}
 		for _, name := range l.words[1:] {
 			name, a = strings.ToLower(dns.Fqdn(name)), a.Unmap()
 			if _, ok := dns.IsDomainName(name); !ok || isSubdomain(name, r.domain) || strings.Contains(name, "*") {
-				r.addRemark(l, "hosts: %q has no effect: it must be one name, outside of the cluster's domain", name)
+				r.addRemark(l, "hosts: %q has no effect: it must be a single name outside the cluster domain", name)
 			} else if r.result.hosts[name] = append(r.result.hosts[name], a); reverse {
 				r.result.hostNames[a] = append(r.result.hostNames[a], name)
 			}

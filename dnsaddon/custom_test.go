@@ -94,12 +94,12 @@ func TestABadKeyOfCorednsCustomIsNamedAndHarmsNoOther(t *testing.T) {
 	machine, corp := startUpstream(t), startUpstream(t)
 	for text, want := range map[string]string{
 		"a.example {\n template IN A {\n answer \"{{ .Name }} 60 IN A 198.51.100.1\"\n }\n}": `bad.server, line 2: "template" is not supported`,
-		"forward . 198.51.100.1":                                "no server block",
+		"forward . 198.51.100.1":                                "not a server block",
 		".:5353 {\n forward . 127.0.0.1:1\n}":                   "only port 53",
-		"tls://.:853 {\n forward . 127.0.0.1:1\n}":              "is no domain",
+		"tls://.:853 {\n forward . 127.0.0.1:1\n}":              "is not a valid domain",
 		"example {\n forward . 10.96.0.10\n}":                   "the cluster DNS itself",
 		"a.example {\n forward . 127.0.0.1:1 { force_tcp }\n}":  `"force_tcp"`,
-		"a.example {\n forward example.org 127.0.0.1:1\n}":      "no domain of its server block",
+		"a.example {\n forward example.org 127.0.0.1:1\n}":      "not part of its server block",
 		"a.example {\n kubernetes a.example { pods verified }}": `has no "}"`,
 		"} { \" {":         "unexpected",
 		"a.example {\x00}": "NUL byte",
@@ -108,7 +108,7 @@ func TestABadKeyOfCorednsCustomIsNamedAndHarmsNoOther(t *testing.T) {
 		s := start(t, true, machine.config(), append(cluster(), custom(map[string]string{
 			"bad.server": text, "corp.server": fmt.Sprintf("corp.example {\n forward . %s\n}", corp.addr), "Corefile": "",
 		}))...)
-		s.wantEvent(t, want, "Corefile is not read")
+		s.wantEvent(t, want, "Corefile is ignored")
 		s.wantAsked(t, machine, "www.example.")
 		s.wantAsked(t, corp, "www.corp.example.")
 	}
@@ -147,6 +147,6 @@ func TestAnEditWithAMissingBraceLeavesTheEarlierTextInEffect(t *testing.T) {
 	if _, err := s.client.CoreV1().ConfigMaps("kube-system").Update(t.Context(), corefile("corp.example {\n errors\n"), metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	s.wantEvent(t, "its earlier text stays in effect")
+	s.wantEvent(t, "its previous version stays in effect")
 	s.wantAsked(t, corp, "www.corp.example.")
 }

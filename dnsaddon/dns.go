@@ -186,7 +186,7 @@ func (d *DNS) Run(ctx context.Context) error {
 		}
 		return d.feeder.run(ctx, func() {
 			if !d.resolver.indexFilled.Swap(true) {
-				d.log.InfoContext(ctx, "cluster dns answers", "domain", d.cfg.Domain, "addresses", d.cfg.Addresses)
+				d.log.InfoContext(ctx, "serving cluster dns", "domain", d.cfg.Domain, "addresses", d.cfg.Addresses)
 			}
 			begin()
 		})

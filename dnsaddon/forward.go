@@ -131,7 +131,7 @@ func (f *forwarder) resolveUpstream(ctx context.Context, q question) (*dns.Msg, 
 	err := errUpstreamTimeout
 	select {
 	case <-ctx.Done():
-		return nil, fmt.Errorf("ask upstream for %s: %w", q.name, ctx.Err())
+		return nil, fmt.Errorf("query upstream for %s: %w", q.name, ctx.Err())
 	case <-timer.C:
 	case r := <-wait:
 		if m, ok := r.Val.(*dns.Msg); ok && r.Err == nil {
@@ -213,7 +213,7 @@ func (f *forwarder) askUpstream(ctx context.Context, q question) (*dns.Msg, erro
 	if up.answerCount.Load() == before {
 		up.down.Store(true)
 	}
-	return nil, fmt.Errorf("ask upstream for %s: %w", q.name, errors.Join(errs...))
+	return nil, fmt.Errorf("query upstream for %s: %w", q.name, errors.Join(errs...))
 }
 
 // askServer sends a question to one server, again over TCP if the answer was
@@ -231,7 +231,7 @@ func askServer(ctx context.Context, req *dns.Msg, server netip.AddrPort) (*dns.M
 		return nil, err
 	}
 	if len(m.Question) != 1 || !strings.EqualFold(m.Question[0].Name, req.Question[0].Name) || m.Question[0].Qtype != req.Question[0].Qtype {
-		return nil, fmt.Errorf("%s answered another question", server)
+		return nil, fmt.Errorf("%s answered a different question", server)
 	}
 	// The OPT record is only for this exchange with the server.
 	extra := m.Extra[:0]

@@ -48,7 +48,7 @@ func (d *DNS) serveOutside(ctx context.Context) {
 			err = d.serveAll(ctx, s, answer)
 		}
 		if err != nil && !warned {
-			d.log.WarnContext(ctx, "cannot answer machines outside of the cluster, trying again", "err", err)
+			d.log.WarnContext(ctx, "cannot serve dns to machines outside the cluster, retrying", "err", err)
 		}
 		if sleep.For(ctx, listenAgain) != nil {
 			return

@@ -33,7 +33,7 @@ func parseRewrite(zones, args []string) (rewrite, error) {
 		r.kind, args = args[0], args[1:]
 	}
 	if len(args) < 2 {
-		return r, errors.New("rewrite name needs what to replace and by what")
+		return r, errors.New("rewrite name needs a name and its replacement")
 	}
 	r.from, r.to = strings.ToLower(args[0]), strings.ToLower(args[1])
 	var err error

@@ -170,7 +170,7 @@ func (d *DNS) countAndRecover(answer answerFunc) answerFunc {
 		}()
 		defer func() {
 			if r := recover(); r != nil {
-				d.log.ErrorContext(ctx, "panic while answering", "question", req.Question, "panic", r)
+				d.log.ErrorContext(ctx, "panic while answering a query", "question", req.Question, "panic", r)
 				m = new(dns.Msg)
 				m.SetRcode(req, dns.RcodeServerFailure)
 			}

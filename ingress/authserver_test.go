@@ -33,7 +33,7 @@ func TestAnAuthURLReachesNothingThatABackendCouldNot(t *testing.T) {
 	}
 	m := startMachine(t, objects...)
 	for name := range refused {
-		m.becomes(t, "http://"+name+".example/", 500, "the Ingress lets nobody in: its auth-url cannot be asked")
+		m.becomes(t, "http://"+name+".example/", 500, "the Ingress denies all requests: its auth-url cannot be reached")
 		if e := <-m.events.Events; !strings.Contains(e, "AuthURLRefused") {
 			t.Errorf("%s: event %q", name, e)
 		}
@@ -50,7 +50,7 @@ func TestAnAuthURLFollowsThePoliciesOfItsServer(t *testing.T) {
 	if _, err := m.client.NetworkingV1().NetworkPolicies("sso").Create(t.Context(), newPolicy("sso", "web", networkingv1.PolicyTypeIngress), metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	m.becomes(t, "http://shop.example/", 500, "the Ingress lets nobody in: its auth-url cannot be asked")
+	m.becomes(t, "http://shop.example/", 500, "the Ingress denies all requests: its auth-url cannot be reached")
 }
 
 // oauth2-proxy's manual has https://$host/oauth2/auth, and others a name that DNS leads to the cluster's own ports.
@@ -98,7 +98,7 @@ func TestTheServerOfAnAuthURLLearnsOfTheRequestButNotItsBody(t *testing.T) {
 }
 
 func TestOnlyANamespaceThatIsNamedAnswersForALoginServer(t *testing.T) {
-	const outside, refused = "203.0.113.7", "the Ingress lets nobody in: its auth-url cannot be asked"
+	const outside, refused = "203.0.113.7", "the Ingress denies all requests: its auth-url cannot be reached"
 	place := func(namespace, host, path string) *networkingv1.Ingress {
 		i := newIngress(host+path, host, path, "web")
 		i.Namespace = namespace
@@ -135,7 +135,7 @@ func TestOnlyANamespaceThatIsNamedAnswersForALoginServer(t *testing.T) {
 
 // The kernel leads a connection to the Service that has the address at that moment.
 func TestAServiceCannotBorrowTheAddressOfALoginServer(t *testing.T) {
-	const outside, refused = "203.0.113.7", "the Ingress lets nobody in: its auth-url cannot be asked"
+	const outside, refused = "203.0.113.7", "the Ingress denies all requests: its auth-url cannot be reached"
 	if runInOwnNetwork(t, outside) {
 		return
 	}

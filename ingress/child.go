@@ -67,7 +67,7 @@ func (s *Server) feedDataPlane(ctx context.Context, state feed.State) error {
 			return fmt.Errorf("run data plane: %w", err)
 		}
 		s.lastFailure = time.Now()
-		s.log.WarnContext(ctx, "data plane has ended or hangs, starting another", "err", err)
+		s.log.WarnContext(ctx, "data plane exited or is unresponsive, restarting it", "err", err)
 	}
 	if len(state.Sockets) == 0 {
 		s.retireChild()
@@ -119,7 +119,7 @@ func (s *Server) startChild(ctx context.Context) error {
 	if s.cfg.AccessLog != nil {
 		lines, writing, err := os.Pipe()
 		if err != nil {
-			return fmt.Errorf("make pipe for the access log: %w", err)
+			return fmt.Errorf("create pipe for the access log: %w", err)
 		}
 		defer writing.Close()
 		go s.copyAccessLog(ctx, lines) // it is not waited for: its disk may hang
@@ -192,7 +192,7 @@ func (s *Server) copyAccessLog(ctx context.Context, from *os.File) {
 	})
 	for lines.Scan() {
 		if _, err := s.cfg.AccessLog.Write(lines.Bytes()); err != nil && s.notes.isDue("access log", time.Now()) {
-			s.log.WarnContext(ctx, "lines of the access log are lost", "err", err)
+			s.log.WarnContext(ctx, "access log lines were dropped", "err", err)
 		}
 	}
 }

@@ -30,7 +30,7 @@ const (
 
 var (
 	errNoPort  = fmt.Errorf("all of the machine's ports from %d to %d are taken", firstGatewayPort, ingressclass.LastGatewayPort)
-	errTooMany = fmt.Errorf("the Gateways of a namespace may have %d ports", maxOfNamespace)
+	errTooMany = fmt.Errorf("the Gateways of a namespace may use at most %d ports", maxOfNamespace)
 )
 
 // describePort returns the name and the protocol of a port in its Service.

@@ -63,7 +63,7 @@ func (s *Server) publishState(ctx context.Context) {
 		if state := s.served.Load(); state != nil {
 			waits, err := s.publishOnce(ctx, state, waiting)
 			if err != nil {
-				s.log.DebugContext(ctx, "cannot write what Ingresses and Gateways need", "err", err, "retryAfter", pause.Current())
+				s.log.DebugContext(ctx, "cannot write the objects that Ingresses and Gateways need", "err", err, "retryAfter", pause.Current())
 				again = time.After(pause.Next())
 			} else {
 				pause.Reset()

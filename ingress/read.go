@@ -89,7 +89,7 @@ func (s *Server) tellOfIngresses(all []*networkingv1.Ingress, tables map[string]
 		if !ingressclass.IsOurs(i, s.classes) {
 			name := ingressclass.Of(i)
 			if _, err := s.classes.Get(name); apierrors.IsNotFound(err) {
-				tell("IngressClassNotFound", "The peers serve it once there is an IngressClass with the controller "+ingressclass.Controller+" and the name", []string{name})
+				tell("IngressClassNotFound", "It will be served once there is an IngressClass with the controller "+ingressclass.Controller+" and the name", []string{name})
 			}
 			continue
 		}
@@ -98,18 +98,18 @@ func (s *Server) tellOfIngresses(all []*networkingv1.Ingress, tables map[string]
 			tellOf(true, "PortTaken", "Requests do not reach it on machine "+string(s.cfg.Kit.Peer), []string{s.refused})
 		}
 		if own == "" {
-			tell("PortTaken", "Requests do not reach it where others have the machines' ports", taken())
+			tell("PortTaken", "Requests do not reach it on machines where these ports are taken", taken())
 		}
-		tell("AnnotationNotCarriedOut", "These annotations have no effect here", route.ListUnknown(i))
+		tell("AnnotationNotCarriedOut", "These annotations have no effect", route.ListUnknown(i))
 		class, _ := s.classes.Get(ingressclass.Of(i)) // nil if there is none
-		tell("AnnotationNotCarriedOut", "These annotations of classes have no effect", route.ListUnusedSettings(class, s.findPortsClass(own), cmp.Or(own, ingressclass.Name)))
-		tell("IngressClosed", "Nobody is let in", route.ListClosed(i))
-		tell("ProxiesNotTrusted", "No proxy in front of it is believed", s.listProxyFaults(i, own))
-		tell("PathNotServed", "These paths lead nowhere", route.ListUnserved(i))
+		tell("AnnotationNotCarriedOut", "These IngressClass annotations have no effect", route.ListUnusedSettings(class, s.findPortsClass(own), cmp.Or(own, ingressclass.Name)))
+		tell("IngressClosed", "All requests are denied", route.ListClosed(i))
+		tell("ProxiesNotTrusted", "No proxy in front of it is trusted", s.listProxyFaults(i, own))
+		tell("PathNotServed", "These paths cannot be served", route.ListUnserved(i))
 		if table := tables[own]; table != nil {
 			name := types.NamespacedName{Namespace: i.Namespace, Name: i.Name}
-			tell("PathNotServed", "It is a canary, and no Ingress of its namespace without one has these paths", table.ListLoneCanaries(name))
-			tell("PathNotServed", "Its restrictions of access do not hold for these paths, which an older Ingress has", table.ListShadowed(name))
+			tell("PathNotServed", "It is a canary, but no non-canary Ingress in its namespace has these paths", table.ListLoneCanaries(name))
+			tell("PathNotServed", "Its access restrictions are not enforced for these paths, which belong to an older Ingress", table.ListShadowed(name))
 		}
 	}
 	s.told = told
@@ -120,10 +120,10 @@ func (s *Server) tellOfIngresses(all []*networkingv1.Ingress, tables map[string]
 func (s *Server) listProxyFaults(i *networkingv1.Ingress, own string) (out []string) {
 	if class := s.findPortsClass(own); class != nil && route.NamesProxies(class) {
 		if fault := route.ReadSettings(class).Proxies.Fault; fault != "" {
-			out = append(out, fault+". Until then Ingresses with a list of addresses let nobody in")
+			out = append(out, fault+". Until then, Ingresses that restrict source addresses deny all requests")
 		}
 	} else if class, err := s.classes.Get(ingressclass.Of(i)); err == nil && route.NamesProxies(class) {
-		out = append(out, "for the machines' ports, move the annotations of IngressClass "+class.Name+" to one with the name "+ingressclass.Name+" and no address of its own")
+		out = append(out, "for the machines' ports, move the annotations of IngressClass "+class.Name+" to an IngressClass named "+ingressclass.Name+" that has no address of its own")
 	}
 	return out
 }

@@ -57,7 +57,7 @@ func (s *Server) applyService(ctx context.Context, g *route.Gateway) error {
 	switch {
 	case err != nil || isOf(have, g):
 	case !ingressclass.IsManaged(have):
-		s.tell(&g.Owner, "ServiceNotMade", fmt.Sprintf("It needs a Service with the name %s, which another one has", g.Service))
+		s.tell(&g.Owner, "ServiceNotMade", fmt.Sprintf("It needs a Service named %s, but that name is already taken", g.Service))
 		return nil
 	case metav1.GetControllerOfNoCopy(have) != nil: // it is of one that was deleted, and about to go
 		return nil

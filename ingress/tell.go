@@ -65,7 +65,7 @@ func (s *Server) tellOfTrouble(t feed.Trouble) {
 	case feed.ErrInside, feed.ErrIsolated, feed.ErrDatagrams, feed.ErrLent:
 		s.tellOnce(about, service.Name, "ExternalNameRefused", fmt.Sprintf("Service %s is of type ExternalName: %v", service.Name, t.Refused))
 	case feed.ErrStranger:
-		s.tell(about, "AuthURLRefused", fmt.Sprintf("Nobody is let in: %v", t.Refused))
+		s.tell(about, "AuthURLRefused", fmt.Sprintf("All requests are denied: %v", t.Refused))
 	case feed.ErrForeign:
 		s.tellOnce(about, service.Name, "EndpointsRefused", fmt.Sprintf("Service %s gets no requests: %v", service.Name, t.Refused))
 	case feed.ErrTooMany:
@@ -81,10 +81,10 @@ func (s *Server) tellOfTrouble(t feed.Trouble) {
 func (s *Server) tellOfAuthServer(about *corev1.ObjectReference, t feed.Trouble) {
 	switch t.Refused {
 	case feed.ErrInside, feed.ErrIsolated, feed.ErrForeign, feed.ErrTooMany:
-		s.tell(about, "AuthURLRefused", fmt.Sprintf("Nobody is let in. Let auth-url name a host that an Ingress on the same ports serves; for any other, as %s, "+
-			"the rule of an ExternalName holds: %v", t.Backend.Host, t.Refused))
+		s.tell(about, "AuthURLRefused", fmt.Sprintf("All requests are denied. Point auth-url at a host that an Ingress serves on the same ports; any other host, such as %s, "+
+			"is treated like an ExternalName: %v", t.Backend.Host, t.Refused))
 	default:
-		s.tell(about, "PodNotReached", fmt.Sprintf("A pod of its auth-url %s does not answer. If a NetworkPolicy isolates it, that must allow the addresses of all machines, by ipBlock", t.Backend.Host))
+		s.tell(about, "PodNotReached", fmt.Sprintf("A pod behind its auth-url %s does not respond. If a NetworkPolicy isolates the pod, the policy must allow the addresses of all machines with an ipBlock", t.Backend.Host))
 	}
 }
 
@@ -94,7 +94,7 @@ func (s *Server) tellOfSilentPod(about *corev1.ObjectReference, t feed.Trouble) 
 	// Only the pod's own machine is let through unasked, so that a rule works by one machine and not by the next.
 	if policies, _ := s.policies.NetworkPolicies(service.Namespace).List(labels.Everything()); len(policies) > 0 { // an informer's lister does not fail
 		s.tellOnce(about, service.Name, "PodNotReached",
-			fmt.Sprintf("Pod %s of service %s does not answer. If a NetworkPolicy isolates it, that must allow the addresses of all machines, by ipBlock", t.Pod, service.Name))
+			fmt.Sprintf("Pod %s of service %s does not respond. If a NetworkPolicy isolates the pod, the policy must allow the addresses of all machines with an ipBlock", t.Pod, service.Name))
 	}
 }
 

@@ -65,7 +65,7 @@ func TestAPodHasAsLongToTakeAConnectionAsItsIngressSays(t *testing.T) {
 	}
 	defer first.Close()
 	m := startMachine(t, append(newPods("web", l.Addr().String()), annotated("patient", "proxy-connect-timeout", "4"))...)
-	m.becomes(t, "http://other.example/", 404, "no Ingress or route leads other.example/ anywhere")
+	m.becomes(t, "http://other.example/", 404, "no Ingress or route matches other.example/")
 	began := time.Now()
 	if code, _ := m.ask(t, "http://patient.example/", nil); code != http.StatusBadGateway || time.Since(began) < 4*time.Second { // a slow machine makes it only longer
 		t.Errorf("status %d after %v", code, time.Since(began))

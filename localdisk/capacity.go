@@ -28,14 +28,14 @@ func (p *Provisioner) watchDisk(ctx context.Context) {
 		if !pruned {
 			err := deleteCapacities(ctx, p.kit.Client, p.node, p.hasClass)
 			if pruned = err == nil; !pruned {
-				p.kit.Log.DebugContext(ctx, "free space of former classes not withdrawn", "err", err)
+				p.kit.Log.DebugContext(ctx, "cannot remove the storage capacity of deleted classes", "err", err)
 			}
 		}
 		if err := errors.Join(p.RelieveDisk(ctx), p.driver.reserveAll()); err != nil && ctx.Err() == nil {
-			p.kit.Log.DebugContext(ctx, "room on the disk not kept", "err", err)
+			p.kit.Log.DebugContext(ctx, "cannot reserve disk space", "err", err)
 		}
 		if err := p.writeCapacities(ctx); err != nil && ctx.Err() == nil {
-			p.kit.Log.DebugContext(ctx, "free space not published", "err", err)
+			p.kit.Log.DebugContext(ctx, "cannot publish storage capacity", "err", err)
 			next = time.Second // at first the node or the classes are not there yet
 		}
 		select {
@@ -113,7 +113,7 @@ func (p *Provisioner) writeCapacity(ctx context.Context, class string, free, lar
 		_, err = client.Update(ctx, want, metav1.UpdateOptions{})
 	}
 	if err != nil {
-		return fmt.Errorf("write free space: %w", err)
+		return fmt.Errorf("write storage capacity: %w", err)
 	}
 	return nil
 }
@@ -126,11 +126,11 @@ func Withdraw(ctx context.Context, client kubernetes.Interface, node string) err
 	}
 	driver := fmt.Appendf(nil, `{"spec":{"drivers":[{"$patch":"delete","name":%q}]}}`, DriverName)
 	if _, err := client.StorageV1().CSINodes().Patch(ctx, node, types.StrategicMergePatchType, driver, metav1.PatchOptions{}); err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("withdraw the driver: %w", err)
+		return fmt.Errorf("unregister the driver: %w", err)
 	}
 	label := fmt.Appendf(nil, `{"metadata":{"labels":{%q:null}}}`, TopologyKey)
 	if _, err := client.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, label, metav1.PatchOptions{}); err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("withdraw the node's label: %w", err)
+		return fmt.Errorf("remove the node's label: %w", err)
 	}
 	return nil
 }
@@ -140,14 +140,14 @@ func deleteCapacities(ctx context.Context, client kubernetes.Interface, node str
 	capacities := client.StorageV1().CSIStorageCapacities(metav1.NamespaceSystem)
 	all, err := capacities.List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("list free space: %w", err)
+		return fmt.Errorf("list storage capacity: %w", err)
 	}
 	for _, c := range all.Items {
 		if c.NodeTopology == nil || c.NodeTopology.MatchLabels[TopologyKey] != node || keep(c.StorageClassName) {
 			continue
 		}
 		if err := capacities.Delete(ctx, c.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
-			return fmt.Errorf("withdraw free space: %w", err)
+			return fmt.Errorf("remove storage capacity: %w", err)
 		}
 	}
 	return nil

@@ -59,7 +59,7 @@ func checkParameters(all map[string]string) error {
 				err = fmt.Errorf("parameter %s %q: want %s or %s", name, value, provisionThin, provisionReserved)
 			}
 		default:
-			err = fmt.Errorf("parameter %q is not known", name)
+			err = fmt.Errorf("unknown parameter %q", name)
 		}
 		if err != nil {
 			return status.Error(codes.InvalidArgument, err.Error())

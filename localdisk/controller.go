@@ -52,7 +52,7 @@ func checkCapabilities(all []*csi.VolumeCapability) error {
 			return status.Errorf(codes.InvalidArgument, "file system %q is not supported; use ext4 or xfs", m.FsType)
 		}
 		if c.GetMount() == nil && c.GetBlock() == nil {
-			return status.Error(codes.InvalidArgument, "a capability is for a mount or a block device")
+			return status.Error(codes.InvalidArgument, "a capability must specify mount or block access")
 		}
 	}
 	return nil
@@ -68,14 +68,14 @@ func (d *Driver) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequest)
 	}
 	for _, c := range req.VolumeCapabilities {
 		if _, had := dropDiscard(c.GetMount().GetMountFlags()); had && req.Parameters[parameterProvisioning] != provisionThin {
-			return nil, status.Error(codes.InvalidArgument, "mount option discard would give the volume's reserved space back to the disk: take it out of the StorageClass")
+			return nil, status.Error(codes.InvalidArgument, "mount option discard would release the volume's reserved space: remove it from the StorageClass")
 		}
 	}
 	if err := checkParameters(req.Parameters); err != nil {
 		return nil, err
 	}
 	if t := req.AccessibilityRequirements.GetRequisite(); len(t) > 0 && !slices.ContainsFunc(t, d.isOnThisNode) {
-		return nil, status.Error(codes.ResourceExhausted, "the volume is wanted on another node")
+		return nil, status.Error(codes.ResourceExhausted, "the volume is requested on another node")
 	}
 	fs := fileSystemOf(req.VolumeCapabilities)
 	size, err := chooseSize(req.CapacityRange, fs)
@@ -144,7 +144,7 @@ func (d *Driver) createVolume(ctx context.Context, id string, size int64, req *c
 			return 0, err
 		}
 		if r := req.CapacityRange; r.GetRequiredBytes() > 0 && r.GetRequiredBytes() < least || r.GetLimitBytes() > 0 && r.GetLimitBytes() < least {
-			return 0, status.Errorf(codes.OutOfRange, "its source has %d bytes, a smaller volume cannot hold that", least)
+			return 0, status.Errorf(codes.OutOfRange, "its source has %d bytes and does not fit in a smaller volume", least)
 		}
 		size = max(size, least)
 		fill = func(to string, f *os.File) error { return dir.copyInto(ctx, of, to, f) }
@@ -194,7 +194,7 @@ func (d *Driver) createBacking(path, id string, size int64, raw bool) (*os.File,
 // pods could not write meanwhile.
 func (d *Driver) checkCopying(source string) error {
 	if d.cfg.VolumeGroup != "" || isLogical(source) {
-		return status.Errorf(codes.InvalidArgument, "volumes of node %s are in an LVM volume group: it makes no snapshots and no copies of them", d.cfg.NodeID)
+		return status.Errorf(codes.InvalidArgument, "volumes on node %s are in an LVM volume group, where snapshots and clones are not supported", d.cfg.NodeID)
 	}
 	return nil
 }
@@ -210,7 +210,7 @@ func (d *Driver) findSource(s *csi.VolumeContentSource) (imageDir, string, error
 	case s.GetVolume().GetVolumeId() != "":
 		return d.volumes, s.GetVolume().VolumeId, d.checkVolume(s.GetVolume().VolumeId)
 	default:
-		return "", "", status.Error(codes.InvalidArgument, "a volume's content comes from a snapshot or from another volume")
+		return "", "", status.Error(codes.InvalidArgument, "a volume's content source must be a snapshot or another volume")
 	}
 }
 

@@ -41,7 +41,7 @@ func (d imageDir) copyInto(ctx context.Context, id, dir string, to *os.File) err
 	}
 	if info.Size() < size {
 		if err := to.Truncate(size); err != nil {
-			return fmt.Errorf("make copy as long as its source: %w", err)
+			return fmt.Errorf("extend copy to the size of its source: %w", err)
 		}
 	}
 	return eachWritten(from, func(at, end int64) error { return copyRange(ctx, to, from, at, end) })
@@ -59,7 +59,7 @@ func (d imageDir) checkStill(id string) error {
 	}
 	_ = dev.Close() // it stays attached
 	return status.Errorf(codes.FailedPrecondition,
-		"volume %s is in use as a raw device, and this disk cannot copy it at one moment (xfs and btrfs can): the copy is made when its pod has ended", id)
+		"volume %s is in use as a raw block device, and this disk cannot copy it atomically (xfs and btrfs can): it will be copied once its pod has terminated", id)
 }
 
 // eachWritten calls f for each part of the file that is no hole.

@@ -147,7 +147,7 @@ func DeleteAll(dir string) error {
 func createFile(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("make volume: %w", err)
+		return nil, fmt.Errorf("create volume: %w", err)
 	}
 	return f, nil
 }
@@ -157,7 +157,7 @@ func createFile(path string) (*os.File, error) {
 func (d imageDir) createImage(id string, create func(path string) (*os.File, error), fill func(dir string, f *os.File) error) error {
 	temp := filepath.Join(string(d), unfinished+id)
 	if err := errors.Join(removeDir(temp), os.Mkdir(temp, 0o700)); err != nil {
-		return fmt.Errorf("make volume: %w", err)
+		return fmt.Errorf("create volume: %w", err)
 	}
 	f, err := create(filepath.Join(temp, imageFile))
 	if err != nil {
@@ -173,7 +173,7 @@ func (d imageDir) createImage(id string, create func(path string) (*os.File, err
 		err = atomicfile.Rename(temp, filepath.Join(string(d), id))
 	}
 	if err != nil {
-		return fmt.Errorf("make volume: %w", err)
+		return fmt.Errorf("create volume: %w", err)
 	}
 	return nil
 }
@@ -262,7 +262,7 @@ func reserveSpace(f *os.File, size int64) error {
 // writeMark makes one of the files beside an image.
 func writeMark(dir, name, content string) error {
 	if err := atomicfile.WriteSynced(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
-		return fmt.Errorf("write beside volume: %w", err)
+		return fmt.Errorf("write volume metadata: %w", err)
 	}
 	return nil
 }

@@ -97,7 +97,7 @@ func New(cfg Config) (*Driver, error) {
 	}
 	d.tidy = sync.OnceFunc(func() {
 		if err := errors.Join(ThawAll(cfg.Dir), d.volumes.sweepUnfinished(), d.snapshots.sweepUnfinished(), d.thin.adoptMounts(d.volumes)); err != nil {
-			cfg.Log.Warn("what an earlier process left of volumes is not all in order", "err", err)
+			cfg.Log.Warn("cannot fully clean up the volumes after the previous process", "err", err)
 		}
 	})
 	return d, nil
@@ -107,7 +107,7 @@ func New(cfg Config) (*Driver, error) {
 // directory of the volumes is away: they must not be taken for deleted.
 func (d *Driver) prepareDir() error {
 	if _, err := os.Stat(d.cfg.Dir); err != nil {
-		return status.Errorf(codes.Unavailable, "the volumes of node %s are away (is their disk mounted?): %v", d.cfg.NodeID, err)
+		return status.Errorf(codes.Unavailable, "the volumes of node %s are unavailable (is their disk mounted?): %v", d.cfg.NodeID, err)
 	}
 	d.tidy()
 	return nil
@@ -127,7 +127,7 @@ func (d *Driver) registrationSocket() string {
 // Volumes that are in use stay mounted.
 func (d *Driver) Run(ctx context.Context) error {
 	if err := d.prepareDir(); err != nil {
-		d.cfg.Log.WarnContext(ctx, "there are no volumes for now", "err", err)
+		d.cfg.Log.WarnContext(ctx, "local volumes are unavailable for now", "err", err)
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -164,7 +164,7 @@ func (d *Driver) Run(ctx context.Context) error {
 // listenUnix listens at path, where an earlier run may have left its socket.
 func listenUnix(path string) (net.Listener, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
-		return nil, fmt.Errorf("make directory of socket: %w", err)
+		return nil, fmt.Errorf("create socket directory: %w", err)
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("remove old socket: %w", err)
@@ -213,7 +213,7 @@ func (d *Driver) GetInfo(context.Context, *registration.InfoRequest) (*registrat
 // NotifyRegistrationStatus implements the kubelet's plugin registration.
 func (d *Driver) NotifyRegistrationStatus(ctx context.Context, s *registration.RegistrationStatus) (*registration.RegistrationStatusResponse, error) {
 	if !s.PluginRegistered {
-		d.cfg.Log.WarnContext(ctx, "kubelet did not register the driver of local volumes", "err", s.Error)
+		d.cfg.Log.WarnContext(ctx, "kubelet did not register the local volume driver", "err", s.Error)
 	}
 	return &registration.RegistrationStatusResponse{}, nil
 }

@@ -99,7 +99,7 @@ func openLoop(n int) (blockDevice, error) {
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		const loopMajor = 7
 		if err := unix.Mknod(path, unix.S_IFBLK|0o660, int(unix.Mkdev(loopMajor, uint32(n)))); err != nil && !errors.Is(err, unix.EEXIST) { //nolint:gosec // a minor number
-			return blockDevice{}, fmt.Errorf("make %s: %w", path, err)
+			return blockDevice{}, fmt.Errorf("create %s: %w", path, err)
 		}
 	}
 	f, err := os.OpenFile(path, os.O_RDWR, 0)

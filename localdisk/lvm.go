@@ -28,7 +28,7 @@ func runLVM(name string, args ...string) (string, error) {
 	cmd.Stdout, cmd.Stderr = &out, &complaints
 	err := cmd.Run()
 	if errors.Is(err, exec.ErrNotFound) {
-		return "", fmt.Errorf("this machine has no program %s: install lvm2: %w", name, err)
+		return "", fmt.Errorf("%s is not installed on this machine: install lvm2: %w", name, err)
 	}
 	if err != nil {
 		return "", fmt.Errorf("%s: %w: %s", name, err, strings.Join(strings.Fields(complaints.String()), " "))
@@ -53,7 +53,7 @@ func (g volumeGroup) measureFree() (int64, error) {
 // if this is cut off.
 func (g volumeGroup) createLogical(link, id string, size int64) error {
 	if err := os.Symlink(filepath.Join("/dev", string(g), logicalPrefix+id), link); err != nil {
-		return fmt.Errorf("make volume: %w", err)
+		return fmt.Errorf("create volume: %w", err)
 	}
 	// Without the marks of an old file system, which would be taken for the new volume's.
 	_, err := runLVM("lvcreate", "--yes", "--wipesignatures", "y", "--zero", "y", "--name", logicalPrefix+id, "--size", strconv.FormatInt(size, 10)+"b", string(g))

@@ -127,7 +127,7 @@ func TestVolumesInAVolumeGroup(t *testing.T) {
 		t.Errorf("more than there is: %v", err)
 	}
 	_, err = d.CreateSnapshot(t.Context(), &csi.CreateSnapshotRequest{Name: "s", SourceVolumeId: v.VolumeId})
-	if err == nil || !strings.Contains(err.Error(), "it makes no snapshots") {
+	if err == nil || !strings.Contains(err.Error(), "snapshots and clones are not supported") {
 		t.Errorf("a snapshot: %v", err)
 	}
 	// The driver dies while it makes a volume, and while it deletes one.

@@ -67,7 +67,7 @@ func (d *Driver) NodeStageVolume(ctx context.Context, req *csi.NodeStageVolumeRe
 		return &csi.NodeStageVolumeResponse{}, internalError(err)
 	}
 	if thin {
-		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is thin, and as a raw device could fill the disk: use volumeMode Filesystem", req.VolumeId)
+		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is thin and could fill the disk as a raw block device: use volumeMode Filesystem", req.VolumeId)
 	}
 	dev, err := attachDevice(d.volumes.pathOf(req.VolumeId), false)
 	if err != nil {
@@ -90,7 +90,7 @@ func (d *Driver) mountImage(ctx context.Context, req *csi.NodeStageVolumeRequest
 		return err
 	}
 	if err := os.MkdirAll(dir, 0o750); err != nil {
-		return fmt.Errorf("make staging path: %w", err)
+		return fmt.Errorf("create staging path: %w", err)
 	}
 	dev, err := attachDevice(d.volumes.pathOf(id), true)
 	if err != nil {
@@ -102,7 +102,7 @@ func (d *Driver) mountImage(ctx context.Context, req *csi.NodeStageVolumeRequest
 	if d.volumes.isThin(id) { // should its disk fail a write after all, it stops before it is damaged
 		options = append(options, "discard", "errors=remount-ro")
 	} else if discards {
-		d.cfg.Log.WarnContext(ctx, "volume is mounted without the option discard, which would give its reserved space away", "volume", id)
+		d.cfg.Log.WarnContext(ctx, "ignoring mount option discard, which would release the volume's reserved space", "volume", id)
 	}
 	if kind == "" {
 		kind = "ext4"
@@ -114,7 +114,7 @@ func (d *Driver) mountImage(ctx context.Context, req *csi.NodeStageVolumeRequest
 		return fmt.Errorf("mount volume %s: %w", id, err)
 	}
 	if err := d.reserveAgain(id); err != nil { // mkfs punches holes where it writes zeros
-		d.cfg.Log.WarnContext(ctx, "volume has not all of its space reserved", "volume", id, "err", err)
+		d.cfg.Log.WarnContext(ctx, "cannot reserve all of the volume's space", "volume", id, "err", err)
 	}
 	// Databases want an empty directory. A check of the disk makes this one anew
 	// when it has something to put there.
@@ -156,7 +156,7 @@ func (d *Driver) formatAndMount(req *csi.NodeStageVolumeRequest, dev blockDevice
 	if !fresh {
 		// An unreadable disk and an empty one look the same to the tools.
 		if have, err := d.mounter.GetDiskFormat(dev.Name()); err != nil || have == "" {
-			return errors.Join(errors.New("its file system is not recognized any more, and it is not formatted again: repair it with fsck"), err)
+			return errors.Join(errors.New("its file system is no longer recognized and will not be reformatted: repair it with fsck"), err)
 		}
 	}
 	// Discarding blocks would give their place on the disk away.
@@ -209,7 +209,7 @@ func (d *Driver) growUnmounted(dev blockDevice, dir string) error {
 	out, err := d.mounter.Exec.Command("e2fsck", "-f", "-p", dev.Name()).CombinedOutput()
 	var code exec.ExitError
 	if err != nil && (!errors.As(err, &code) || code.ExitStatus() > repaired) {
-		return fmt.Errorf("check file system before it grows: %w: %s", err, out)
+		return fmt.Errorf("check file system before growing it: %w: %s", err, out)
 	}
 	if out, err := d.mounter.Exec.Command("resize2fs", dev.Name()).CombinedOutput(); err != nil {
 		return fmt.Errorf("grow file system: %w: %s", err, out)
@@ -305,7 +305,7 @@ func (d *Driver) checkUnpublished(source string, req *csi.NodePublishVolumeReque
 	}
 	for _, path := range at {
 		if path != req.StagingTargetPath && path != req.TargetPath {
-			return status.Errorf(codes.FailedPrecondition, "volume %s is for one pod and is in use at %s", req.VolumeId, path)
+			return status.Errorf(codes.FailedPrecondition, "volume %s allows only one pod and is already in use at %s", req.VolumeId, path)
 		}
 	}
 	return nil
@@ -334,14 +334,14 @@ func makeTarget(path string, block bool) error {
 		dir = filepath.Dir(path)
 	}
 	if err := os.MkdirAll(dir, 0o750); err != nil {
-		return fmt.Errorf("make target path: %w", err)
+		return fmt.Errorf("create target path: %w", err)
 	}
 	if !block {
 		return nil
 	}
 	f, err := os.OpenFile(path, os.O_CREATE, 0o640)
 	if err != nil {
-		return fmt.Errorf("make target path: %w", err)
+		return fmt.Errorf("create target path: %w", err)
 	}
 	return f.Close() //nolint:wrapcheck // an empty file
 }

@@ -174,7 +174,7 @@ func (p *Provisioner) syncNext(ctx context.Context) bool {
 		sync = p.syncVolume
 	}
 	if err := sync(ctx, key); err != nil && ctx.Err() == nil {
-		p.kit.Log.DebugContext(ctx, "local volume not synced", "object", key.namespace+"/"+key.name, "err", err)
+		p.kit.Log.DebugContext(ctx, "cannot sync local volume", "object", key.namespace+"/"+key.name, "err", err)
 		p.queue.AddRateLimited(key)
 		return true
 	}

@@ -68,7 +68,7 @@ func (p *Provisioner) retryWithRoom(ctx context.Context, take func() error) erro
 		return err
 	}
 	if err := p.makeRoom(ctx, full.group, full.wanted+full.margin, false); err != nil {
-		return fmt.Errorf("make room: %w", err)
+		return fmt.Errorf("free disk space: %w", err)
 	}
 	return take()
 }
@@ -92,7 +92,7 @@ func (p *Provisioner) RelieveDisk(ctx context.Context) error {
 func (p *Provisioner) makeRoom(ctx context.Context, group volumeGroup, wanted int64, partly bool) error {
 	for !p.room.TryLock() { // who has it may wait for the API for longer than ctx lasts
 		if err := sleep.For(ctx, freedPause); err != nil {
-			return fmt.Errorf("wait for another who makes room: %w", err)
+			return fmt.Errorf("wait for another operation that is freeing disk space: %w", err)
 		}
 	}
 	defer p.room.Unlock()
@@ -110,8 +110,8 @@ func (p *Provisioner) makeRoom(ctx context.Context, group volumeGroup, wanted in
 		if errs = errors.Join(errs, err); !deleted {
 			continue
 		}
-		p.kit.Log.WarnContext(ctx, "volume of a deleted claim given up for its room", "volume", v.pv.Name, "bytes", v.size)
-		p.kit.Recorder.Eventf(v.pv, nil, corev1.EventTypeWarning, "GracePeriodCut", "Deleting", "deleted before the end of its grace period: node %s needs the room", p.node)
+		p.kit.Log.WarnContext(ctx, "removed the volume of a deleted claim early to free disk space", "volume", v.pv.Name, "bytes", v.size)
+		p.kit.Recorder.Eventf(v.pv, nil, corev1.EventTypeWarning, "GracePeriodCut", "Deleting", "deleted before the end of its grace period: node %s needs the space", p.node)
 		if free += v.size; free >= wanted {
 			p.waitForFree(ctx, group, wanted)
 			return nil

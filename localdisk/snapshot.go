@@ -43,7 +43,7 @@ func (d *Driver) CreateSnapshot(ctx context.Context, req *csi.CreateSnapshotRequ
 		return nil, status.Error(codes.InvalidArgument, "a name and a source volume are required")
 	}
 	for name := range req.Parameters {
-		return nil, status.Errorf(codes.InvalidArgument, "parameter %q is not known", name)
+		return nil, status.Errorf(codes.InvalidArgument, "unknown parameter %q", name)
 	}
 	if err := d.prepareDir(); err != nil {
 		return nil, err
@@ -67,7 +67,7 @@ func (d *Driver) CreateSnapshot(ctx context.Context, req *csi.CreateSnapshotRequ
 		return nil, internalError(err)
 	}
 	if s.SourceVolumeId != req.SourceVolumeId {
-		return nil, status.Errorf(codes.AlreadyExists, "snapshot %s exists, of volume %s", s.SnapshotId, s.SourceVolumeId)
+		return nil, status.Errorf(codes.AlreadyExists, "snapshot %s already exists for volume %s", s.SnapshotId, s.SourceVolumeId)
 	}
 	return &csi.CreateSnapshotResponse{Snapshot: s}, nil
 }
@@ -84,7 +84,7 @@ func (d *Driver) copySnapshot(ctx context.Context, name, volume string) error {
 	}
 	return internalError(d.copyFrozen(ctx, volume, func() error {
 		if err := atomicfile.MkdirAll(string(d.snapshots), 0o700); err != nil {
-			return fmt.Errorf("make directory of snapshots: %w", err)
+			return fmt.Errorf("create snapshot directory: %w", err)
 		}
 		create := func(path string) (*os.File, error) { return d.createCopy(path, volume) }
 		return d.snapshots.createImage(name, create, func(dir string, f *os.File) error {

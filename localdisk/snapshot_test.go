@@ -263,7 +263,7 @@ func TestAMachineWithoutTheProgramSaysWhatIsMissing(t *testing.T) {
 	d := newDriver(t, t.TempDir())
 	t.Setenv("PATH", t.TempDir())
 	_, err := d.CreateVolume(t.Context(), &csi.CreateVolumeRequest{Name: "v", VolumeCapabilities: []*csi.VolumeCapability{mountable("xfs")}})
-	want := "rpc error: code = ResourceExhausted desc = node n1 has no program mkfs.xfs: install it (package xfsprogs), or use another file system"
+	want := "rpc error: code = ResourceExhausted desc = node n1 does not have mkfs.xfs: install it (package xfsprogs), or use another file system"
 	if err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}

@@ -40,7 +40,7 @@ func (p *Provisioner) followSnapshots(ctx context.Context) {
 	for ctx.Err() == nil {
 		if p.servesSnapshots() {
 			if err := p.syncSnapshots(ctx); err != nil {
-				p.kit.Log.WarnContext(ctx, "snapshots are not taken", "err", err)
+				p.kit.Log.WarnContext(ctx, "cannot take snapshots", "err", err)
 			}
 		}
 		select {
@@ -105,7 +105,7 @@ func (p *Provisioner) syncNextContent(ctx context.Context, queue workqueue.Typed
 		err = p.syncContent(ctx, c.DeepCopy())
 	}
 	if err != nil && !apierrors.IsNotFound(err) && ctx.Err() == nil {
-		p.kit.Log.DebugContext(ctx, "snapshot not synced", "snapshot", name, "err", err)
+		p.kit.Log.DebugContext(ctx, "cannot sync snapshot", "snapshot", name, "err", err)
 		queue.AddRateLimited(name)
 		return true
 	}
@@ -222,7 +222,7 @@ func (p *Provisioner) deleteSnapshot(ctx context.Context, c *snapshotv1.VolumeSn
 	}
 	c.Finalizers = slices.Delete(c.Finalizers, i, i+1)
 	if _, err := p.snapshots.SnapshotV1().VolumeSnapshotContents().Update(ctx, c, metav1.UpdateOptions{}); err != nil {
-		return fmt.Errorf("let go of snapshot: %w", err)
+		return fmt.Errorf("release snapshot: %w", err)
 	}
 	return nil
 }

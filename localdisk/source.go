@@ -30,7 +30,7 @@ func (p *Provisioner) syncCopy(ctx context.Context, claim *corev1.PersistentVolu
 	if err == nil && source == nil {
 		if asked == p.node {
 			p.kit.Recorder.Eventf(claim, nil, corev1.EventTypeNormal, "WaitForPopulator", "Provisioning",
-				"waiting for a volume populator: %s copies claims and snapshots, and no %s", DriverName, claim.Spec.DataSourceRef.Kind)
+				"waiting for a volume populator: %s can copy claims and snapshots, but not a %s", DriverName, claim.Spec.DataSourceRef.Kind)
 		}
 		return nil
 	}
@@ -57,7 +57,7 @@ func (p *Provisioner) findContent(ctx context.Context, claim *corev1.PersistentV
 	ref := claim.Spec.DataSourceRef
 	switch group := ref.APIGroup; {
 	case ref.Namespace != nil && *ref.Namespace != "" && *ref.Namespace != claim.Namespace:
-		return nil, "", fmt.Errorf("its source is in namespace %s, and sources of other namespaces are not supported", *ref.Namespace)
+		return nil, "", fmt.Errorf("its source is in namespace %s, and cross-namespace sources are not supported", *ref.Namespace)
 	case ref.Kind == "PersistentVolumeClaim" && (group == nil || *group == ""):
 		return p.findClaimed(claim, ref.Name)
 	case ref.Kind == "VolumeSnapshot" && group != nil && *group == snapshotGroup:
@@ -78,9 +78,9 @@ func (p *Provisioner) findClaimed(claim *corev1.PersistentVolumeClaim, name stri
 	case err != nil || !storage.IsVolumeBoundToClaim(pv, source): // anybody can name anybody's volume
 		return nil, "", fmt.Errorf("its source, claim %s, has no volume yet", name)
 	case handleOf(pv) == "":
-		return nil, "", fmt.Errorf("its source, claim %s, is no volume of %s", name, DriverName)
+		return nil, "", fmt.Errorf("its source, claim %s, was not provisioned by %s", name, DriverName)
 	case isBlock(source) != isBlock(claim):
-		return nil, "", fmt.Errorf("its source, claim %s, has another volumeMode", name)
+		return nil, "", fmt.Errorf("its source, claim %s, has a different volumeMode", name)
 	}
 	return &csi.VolumeContentSource{Type: &csi.VolumeContentSource_Volume{
 		Volume: &csi.VolumeContentSource_VolumeSource{VolumeId: handleOf(pv)},
@@ -105,13 +105,13 @@ func (p *Provisioner) findSnapshotted(ctx context.Context, claim *corev1.Persist
 		return nil, "", fmt.Errorf("read VolumeSnapshotContent: %w", err)
 	}
 	if c.Spec.Driver != DriverName || c.Status == nil || c.Status.SnapshotHandle == nil {
-		return nil, "", fmt.Errorf("VolumeSnapshot %s is none of %s", name, DriverName)
+		return nil, "", fmt.Errorf("VolumeSnapshot %s was not taken by %s", name, DriverName)
 	}
 	if r := c.Spec.VolumeSnapshotRef; r.UID != s.UID || r.Namespace != s.Namespace || r.Name != s.Name {
-		return nil, "", fmt.Errorf("VolumeSnapshot %s has another's content", name)
+		return nil, "", fmt.Errorf("VolumeSnapshot %s refers to the content of another snapshot", name)
 	}
 	if m := c.Spec.SourceVolumeMode; m != nil && (*m == corev1.PersistentVolumeBlock) != isBlock(claim) {
-		return nil, "", fmt.Errorf("VolumeSnapshot %s is of a volume with another volumeMode", name)
+		return nil, "", fmt.Errorf("VolumeSnapshot %s was taken from a volume with a different volumeMode", name)
 	}
 	return &csi.VolumeContentSource{Type: &csi.VolumeContentSource_Snapshot{
 		Snapshot: &csi.VolumeContentSource_SnapshotSource{SnapshotId: *c.Status.SnapshotHandle},

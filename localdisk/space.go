@@ -47,7 +47,7 @@ func chooseSize(r *csi.CapacityRange, fs string) (int64, error) {
 	}
 	size = (max(size, fileSystems()[fs]) + sizeUnit - 1) / sizeUnit * sizeUnit
 	if l := r.GetLimitBytes(); l > 0 && size > l {
-		return 0, status.Errorf(codes.OutOfRange, "the smallest volume that does has %d bytes, above the limit of %d", size, l)
+		return 0, status.Errorf(codes.OutOfRange, "the smallest suitable volume has %d bytes, above the limit of %d", size, l)
 	}
 	return size, nil
 }
@@ -58,7 +58,7 @@ func (d *Driver) checkMaker(fs string) error {
 		return nil
 	}
 	if _, err := exec.LookPath("mkfs." + fs); err != nil {
-		return status.Errorf(codes.ResourceExhausted, "node %s has no program mkfs.%s: install it (%s), or use another file system",
+		return status.Errorf(codes.ResourceExhausted, "node %s does not have mkfs.%s: install it (%s), or use another file system",
 			d.cfg.NodeID, fs, map[string]string{"xfs": "package xfsprogs", "ext4": "package e2fsprogs"}[fs])
 	}
 	return nil
@@ -226,5 +226,5 @@ func (e *noRoomError) Error() string { return e.GRPCStatus().Err().Error() }
 
 // GRPCStatus makes the error a status of CSI.
 func (e *noRoomError) GRPCStatus() *status.Status {
-	return status.Newf(codes.ResourceExhausted, "node %s has %d MiB left for volumes, %d MiB are wanted", e.node, e.free>>20, e.wanted>>20)
+	return status.Newf(codes.ResourceExhausted, "node %s has %d MiB left for volumes, but %d MiB are requested", e.node, e.free>>20, e.wanted>>20)
 }

@@ -166,7 +166,7 @@ func (d *Driver) keepAllowances(ctx context.Context) {
 	for failing := false; ; {
 		round, err := d.renewAllowances()
 		if err != nil && !failing {
-			d.cfg.Log.WarnContext(ctx, "thin volumes get no more room", "err", err)
+			d.cfg.Log.WarnContext(ctx, "cannot give thin volumes more space", "err", err)
 		}
 		failing = err != nil
 		var due <-chan time.Time
@@ -211,7 +211,7 @@ func (d *Driver) checkRoomToMount(id string) error {
 	}
 	disk, err := statDisk(d.cfg.Dir)
 	if need := min(estimateOverhead(size), largestJournal); err == nil && disk.free < need {
-		return status.Errorf(codes.ResourceExhausted, "the disk of %s is full: volume %s is mounted when %d MiB are free there", d.cfg.Dir, id, need>>20)
+		return status.Errorf(codes.ResourceExhausted, "the disk of %s is full: volume %s will be mounted once %d MiB are free", d.cfg.Dir, id, need>>20)
 	}
 	return err
 }
@@ -221,7 +221,7 @@ func (d *Driver) checkRoomToMount(id string) error {
 func (d *Driver) keepTrimmed(ctx context.Context) {
 	for sleep.For(ctx, trimPeriod) == nil {
 		if err := d.trimVolumes(); err != nil {
-			d.cfg.Log.DebugContext(ctx, "thin volumes not trimmed", "err", err)
+			d.cfg.Log.DebugContext(ctx, "cannot trim thin volumes", "err", err)
 		}
 	}
 }

@@ -44,18 +44,18 @@ func TestWhatGrafanaAsksOfLoki(t *testing.T) {
 			{"query_range?step=3&" + span, `sum(rate({pod="web"} |~ "GET|POST" [2s]))`, `{"resultType":"matrix","result":[{"metric":{},"values":[[946684800,"0.5"],[946684803,"0.5"]]}]}`},
 			{"query?", `sum(count_over_time({source="container"}[1h])) by (node)`, `{"resultType":"vector","result":[{"metric":{"node":"a"},"value":[946684860,"1"]},{"metric":{"node":"b"},"value":[946684860,"3"]}]}`},
 			{"query_range?", `{namespace="bank"}`, `user "get pods/log:shop" may not get pods/log in the namespace "bank"`},
-			{"query_range?", `{pod="web"} | json`, `the stage "| json" is not carried out`},
-			{"query_range?", `sum(rate({pod="web"} |= "a" | logfmt | level="error" [1m]))`, `the stage "| logfmt" is not carried out`},
-			{"query_range?", `{pod="web"} | level="error"`, `the stage "| level" is not carried out`},
+			{"query_range?", `{pod="web"} | json`, `the stage "| json" is not supported`},
+			{"query_range?", `sum(rate({pod="web"} |= "a" | logfmt | level="error" [1m]))`, `the stage "| logfmt" is not supported`},
+			{"query_range?", `{pod="web"} | level="error"`, `the stage "| level" is not supported`},
 			{"query_range?", `topk(3, rate({pod="web"}[1m]))`, `parse error at "topk(3`},
 			{"query_range?", `{pod="web"`, `parse error at "": want ,`},
-			{"query_range?step=1ms&", volume, "the answer would have too many points"},
-			{"push?", "", "of Loki's API Skein has"},
+			{"query_range?step=1ms&", volume, "the response would have too many points"},
+			{"push?", "", "Skein supports only these Loki endpoints"},
 		} {
 			expect(c[0], c[1], c[2])
 		}
 		time.Sleep(time.Hour) // they are in blocks
 		m.view.SetState("b", member.Dead)
-		expect("query_range?step=2&"+span, volume, counts+`,"warnings":["no full answer from b"]`)
+		expect("query_range?step=2&"+span, volume, counts+`,"warnings":["incomplete results from b"]`)
 	})
 }

@@ -144,7 +144,7 @@ func (r *Recorder) isFirstPeer() bool {
 func (r *Recorder) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	s := r.store.Load()
 	if s == nil {
-		http.Error(w, "the store of logs is not open", http.StatusServiceUnavailable)
+		http.Error(w, "the log store is not open", http.StatusServiceUnavailable)
 		return
 	}
 	question, err := io.ReadAll(http.MaxBytesReader(w, req.Body, history.MaxAnswer))

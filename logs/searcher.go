@@ -99,7 +99,7 @@ func (s *Searcher) Search(ctx context.Context, q query.Query) (query.Found, erro
 	return s.gatherAnswers(ctx, plan), nil
 }
 
-var errIncomplete = errors.New("it has not searched all")
+var errIncomplete = errors.New("its search was incomplete")
 
 func (s *Searcher) gatherAnswers(ctx context.Context, plan *query.Plan) query.Found {
 	question, _ := json.Marshal(plan.Query) // strings and numbers
@@ -132,7 +132,7 @@ func (s *Searcher) gatherAnswers(ctx context.Context, plan *query.Plan) query.Fo
 		return nil
 	})
 	for _, f := range failures {
-		s.cfg.Mesh.Log.DebugContext(ctx, "a machine is missing in a search of logs", "peer", f.Machine, "err", f.Err)
+		s.cfg.Mesh.Log.DebugContext(ctx, "log search is missing the results of a machine", "peer", f.Machine, "err", f.Err)
 		found.Missing = append(found.Missing, string(f.Machine))
 	}
 	lines, more := merger.Finish()
@@ -191,7 +191,7 @@ func parseParameters(params url.Values, now time.Time) (query.Query, error) {
 		case times[name] != nil:
 			at, err := time.Parse(time.RFC3339, value)
 			if err != nil {
-				return q, fmt.Errorf("%s %q: want a time as 2026-12-24T18:00:00Z", name, value)
+				return q, fmt.Errorf("%s %q: want a time such as 2026-12-24T18:00:00Z", name, value)
 			}
 			*times[name] = query.ClampTime(at)
 		case name == "limit":
@@ -199,7 +199,7 @@ func parseParameters(params url.Values, now time.Time) (query.Query, error) {
 				return q, fmt.Errorf("limit %q: want a number", value)
 			}
 		default:
-			return q, fmt.Errorf("parameter %q: there is none of that name", name)
+			return q, fmt.Errorf("unknown parameter %q", name)
 		}
 	}
 	return q, nil

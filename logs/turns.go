@@ -47,7 +47,7 @@ func (t *turns) takeTurn(ctx context.Context, user string) error {
 		case <-time.After(moveWithin):
 		case <-ctx.Done():
 		}
-		return query.Refusal{Status: http.StatusTooManyRequests, Reason: "too many searches are at work"}
+		return query.Refusal{Status: http.StatusTooManyRequests, Reason: "too many searches are running"}
 	}
 }
 

@@ -100,7 +100,7 @@ func readObjects(path string) (all []*unstructured.Unstructured, _ error) {
 			err = decodeDocument(text, &list)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%s: document %d is no object with apiVersion, kind and name (`skein apply --dry-run=client -f FILE` tells more)", path, n)
+			return nil, fmt.Errorf("%s: document %d is not an object with apiVersion, kind and name (for details, run `skein apply --dry-run=client -f FILE`)", path, n)
 		}
 		for i := range list.Items {
 			all = append(all, &list.Items[i])
@@ -167,7 +167,7 @@ func stampObject(o, live *unstructured.Unstructured, own source, key []byte) (bo
 		err = unstructured.SetNestedField(o.Object, string(stamp), "metadata", "annotations", SourceAnnotation)
 	}
 	if err != nil {
-		return nil, false, errors.New("metadata.annotations is no map")
+		return nil, false, errors.New("metadata.annotations is not a map")
 	}
 	body, err = o.MarshalJSON()
 	return body, err == nil, err

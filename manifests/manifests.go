@@ -69,11 +69,11 @@ func New(cfg Config) (*Applier, error) {
 	}
 	client, err := dynamic.NewForConfig(cfg.API)
 	if err != nil {
-		return nil, fmt.Errorf("make client: %w", err)
+		return nil, fmt.Errorf("create client: %w", err)
 	}
 	kinds, err := discovery.NewDiscoveryClientForConfig(cfg.API)
 	if err != nil {
-		return nil, fmt.Errorf("make discovery client: %w", err)
+		return nil, fmt.Errorf("create discovery client: %w", err)
 	}
 	return &Applier{cfg: cfg, client: client, mapper: restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(kinds))}, nil
 }
@@ -117,7 +117,7 @@ func (a *Applier) reportChange(ctx context.Context, said string, err error) stri
 		return said
 	}
 	if a.cfg.Report(err); err != nil {
-		a.cfg.Log.ErrorContext(ctx, "manifests are not applied", "err", err)
+		a.cfg.Log.ErrorContext(ctx, "cannot apply manifests", "err", err)
 	}
 	return now
 }
@@ -160,7 +160,7 @@ func (a *Applier) applyObject(ctx context.Context, f file, o *unstructured.Unstr
 	}
 	key := kind.GroupKind().String() + " " + o.GetNamespace() + "/" + o.GetName()
 	if other, ok := seen[key]; ok {
-		return fmt.Errorf("%s has it, too", other)
+		return fmt.Errorf("also defined in %s", other)
 	}
 	seen[key] = f.path
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
@@ -204,5 +204,5 @@ func hideValues(err error) error {
 			}
 		}
 	}
-	return fmt.Errorf("%s (`skein apply --server-side --force-conflicts --dry-run=server -f FILE` tells more)", text)
+	return fmt.Errorf("%s (for details, run `skein apply --server-side --force-conflicts --dry-run=server -f FILE`)", text)
 }

@@ -67,7 +67,7 @@ func (a *API) Query(ctx context.Context, namespace, expr string) ([]Sample, erro
 	var size uint64
 	for _, s := range found {
 		if size += s.Metric.ByteSize(); size > maxScalerBytes || len(found) > maxScalerSeries {
-			return nil, fmt.Errorf("the result has more than %d series or %d MiB of labels: sum them up", maxScalerSeries, maxScalerBytes>>20)
+			return nil, fmt.Errorf("the result has more than %d series or %d MiB of labels: aggregate them", maxScalerSeries, maxScalerBytes>>20)
 		}
 		samples = append(samples, Sample{s.Metric.Map(), s.F})
 	}
@@ -95,7 +95,7 @@ func gatherJSON[T any](ctx context.Context, mesh *history.Mesh, path string, que
 		defer mu.Unlock()
 		var answer T
 		if err := json.Unmarshal(text, &answer); err != nil {
-			return fmt.Errorf("read answer: %w", err)
+			return fmt.Errorf("read response: %w", err)
 		}
 		take(from, answer)
 		return nil

@@ -151,7 +151,7 @@ func TestAMachinesOwnProgramsKeepTheirPorts(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.becomes(t, "ns/git:ssh", "ns/git", "ns/git")
-	p.told(t, "192.0.2.7:22 is a port on which a program of the machine itself listens")
+	p.told(t, "192.0.2.7:22 is a port that a process on the machine already listens on")
 }
 
 func TestTheVirtualAddressOfTheAPIIsNoServices(t *testing.T) {

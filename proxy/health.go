@@ -54,7 +54,7 @@ func (h *healthChecks) updateHealthCheck(ctx context.Context, key string, want r
 	if s == nil {
 		l, err := h.listen(ctx, want.Port)
 		if err != nil {
-			h.log.WarnContext(ctx, "no health check for a service", "service", key, "port", want.Port, "err", err)
+			h.log.WarnContext(ctx, "cannot serve the health check of a service", "service", key, "port", want.Port, "err", err)
 			return
 		}
 		s = h.startServer(ctx, key, want.Port, l)
@@ -72,7 +72,7 @@ func (h *healthChecks) startServer(ctx context.Context, key string, port uint16,
 	h.servers[key] = s
 	h.wg.Go(func() {
 		if err := s.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			h.log.WarnContext(ctx, "health check of a service ended", "service", key, "err", err)
+			h.log.WarnContext(ctx, "health check server of a service stopped", "service", key, "err", err)
 		}
 	})
 	return s

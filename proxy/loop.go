@@ -100,7 +100,7 @@ func (l *syncLoop) reapNewFronts(ctx context.Context) time.Duration {
 		return wait
 	}
 	if err := l.cfg.Backend.Reap(ctx, l.unreaped); err != nil { // the fronts work all the same
-		l.log.WarnContext(ctx, "connections that began before their service may hang", "err", err)
+		l.log.WarnContext(ctx, "connections opened before their service existed may hang", "err", err)
 	}
 	l.unreaped, l.reapAt = nil, time.Now().Add(reapPause)
 	return 0

@@ -52,7 +52,7 @@ func newHealthMonitor(kit *component.Kit, nodes corelisters.NodeLister) *healthM
 			Buckets: prometheus.ExponentialBuckets(0.001, 2, 15),
 		}),
 		programming: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "kubeproxy_network_programming_duration_seconds", Help: "Time from a change of a service in this peer's replica to the kernel, of the oldest change of each sync",
+			Name: "kubeproxy_network_programming_duration_seconds", Help: "Time from a Service change in this peer's replica until it is in the kernel, for the oldest change in each sync",
 			Buckets: prometheus.ExponentialBuckets(0.001, 2, 18),
 		}),
 		lastSync: prometheus.NewGauge(prometheus.GaugeOpts{

@@ -239,7 +239,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 		case <-ports:
 			p.dirty.Add(hostPortsKey)
 		case <-lost:
-			p.log.WarnContext(ctx, "services were removed from the kernel by another program, writing them again")
+			p.log.WarnContext(ctx, "another program removed the service rules from the kernel, restoring them")
 			l.fullSync = true
 		case <-timer.C:
 		}

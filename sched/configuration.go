@@ -59,13 +59,13 @@ func (s *session) followConfig(ctx context.Context) {
 	log := s.scheduler.cfg.Kit.Log
 	now, err := s.scheduler.loadConfig()
 	if err != nil && !s.configRefused { // the API refuses such a text, unless a newer version took it
-		log.ErrorContext(ctx, "scheduler's configuration is not followed", "err", err)
+		log.ErrorContext(ctx, "cannot apply the scheduler configuration", "err", err)
 	}
 	s.configRefused = err != nil
 	if s.config.Swap(now) == now {
 		return
 	}
-	log.InfoContext(ctx, "scheduler's configuration changed", "profiles", len(now.Profiles), "extenders", len(now.Extenders))
+	log.InfoContext(ctx, "scheduler configuration changed", "profiles", len(now.Profiles), "extenders", len(now.Extenders))
 	s.mu.Lock() // before the list: what changes in it after that, a handler applies after this
 	defer s.mu.Unlock()
 	s.queue.initialBackoff, s.queue.maxBackoff = now.InitialBackoff, now.MaxBackoff

@@ -58,9 +58,9 @@ func (s *session) reviewDeadlineLocked(d *deadline, now time.Time) {
 	case now.Before(at):
 		return
 	case d.pod.Spec.NodeName == "":
-		s.warnOfDeadline(d, "StartByMissed", "Was to start by %s, and has no node yet", d.text)
+		s.warnOfDeadline(d, "StartByMissed", "Should have started by %s, but has no node yet", d.text)
 	default:
-		s.warnOfDeadline(d, "StartByMissed", "Was to start by %s, and is not running on %s yet", d.text, d.pod.Spec.NodeName)
+		s.warnOfDeadline(d, "StartByMissed", "Should have started by %s, but is not running on %s yet", d.text, d.pod.Spec.NodeName)
 	}
 	d.toldLast = true
 }
@@ -69,7 +69,7 @@ func (s *session) reviewDeadlineLocked(d *deadline, now time.Time) {
 func (s *session) warnAtRiskLocked(p *corev1.Pod) {
 	if d := s.deadlines[p.UID]; d != nil && !d.toldAtRisk && !d.toldLast {
 		d.toldAtRisk = true
-		s.warnOfDeadline(d, "StartByAtRisk", "Will not start by %s unless it becomes schedulable before", d.text)
+		s.warnOfDeadline(d, "StartByAtRisk", "Will not start by %s unless it becomes schedulable before then", d.text)
 	}
 }
 

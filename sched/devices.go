@@ -73,7 +73,7 @@ func parseRevision(resourceVersion string) uint64 {
 	return n
 }
 
-var errDevicesUnseen = errors.New("the scheduler has not yet seen all devices that the one before it has allocated")
+var errDevicesUnseen = errors.New("the scheduler has not yet seen all devices that the previous scheduler allocated")
 
 // checkDevices notes in pod what it claims, if anything. It returns why the pod cannot be decided on now.
 func (s *session) checkDevices(ctx context.Context, pod *decide.PodInfo) (blocked string) {

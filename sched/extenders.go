@@ -48,7 +48,7 @@ func (s *session) askExtenders(ctx context.Context, pod *decide.PodInfo, candida
 func (s *session) collectVerdicts(ctx context.Context, extenders []*extender.Extender, pod *decide.PodInfo, nodes []*corev1.Node) error {
 	verdicts := &decide.Verdicts{Refusals: map[string]string{}, Scores: map[string]int64{}}
 	goOn := func(err error) {
-		s.scheduler.cfg.Kit.Log.WarnContext(ctx, "extender failed, deciding without it", "pod", podKey(pod.Object), "err", err)
+		s.scheduler.cfg.Kit.Log.WarnContext(ctx, "extender failed, scheduling without it", "pod", podKey(pod.Object), "err", err)
 	}
 	for _, e := range extenders {
 		if e.FilterVerb == "" || len(nodes) == 0 {
@@ -115,7 +115,7 @@ func (s *session) createBinding(ctx context.Context, pod *corev1.Pod, node strin
 	}, metav1.CreateOptions{})
 }
 
-var errBindingNotMade = errors.New("the extender has answered that it bound the pod, which has no node")
+var errBindingNotMade = errors.New("the extender reported that it bound the pod, but the pod has no node")
 
 // confirmBinding checks an extender's word. Else a pod that it has not bound would hold its room
 // and never be tried again.

@@ -75,7 +75,7 @@ func TestExtendersHaveTheirSay(t *testing.T) {
 		{"its reasons reach the user", "filterVerb: none, nodeCacheCapable: true", "", "3 no licence"},
 		{"its scores count", "prioritizeVerb: score, weight: 1", "", "to small"},
 		{"it binds", "bindVerb: bind", "", "bind: not today"},
-		{"its word that it has bound is checked", "bindVerb: pretend", "", "which has no node"},
+		{"its word that it has bound is checked", "bindVerb: pretend", "", "but the pod has no node"},
 		{"one that hangs keeps the pod waiting", "filterVerb: hang, httpTimeout: 50ms", "", "deadline exceeded"},
 		{"unless it may be ignored", "filterVerb: missing, ignorable: true", "", "to big"},
 		{"it is not asked about other pods", "filterVerb: filter, " + devices, "", "to big"},

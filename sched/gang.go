@@ -59,7 +59,7 @@ func (s *session) scheduleMember(ctx context.Context, qp *queuedPod, pod *decide
 		s.mu.Unlock()
 	case len(pods) < missing:
 		s.mu.Unlock()
-		s.holdMember(ctx, qp, pod, fmt.Sprintf("pod group %q waits until %d of its pods can be scheduled together: there are fewer", g.Name, g.minCount()))
+		s.holdMember(ctx, qp, pod, fmt.Sprintf("pod group %q has too few pods: it waits until %d can be scheduled together", g.Name, g.minCount()))
 	default:
 		a := s.startAttemptLocked(g, pods)
 		a.Needed, a.BoundOn = max(missing, 1), c.nodes
@@ -192,7 +192,7 @@ func (s *session) nominateGang(ctx context.Context, a *gangAttempt, placements [
 func (s *session) parkGang(ctx context.Context, a *gangAttempt, plan decide.GangPlan) {
 	why := plan.Refusal.Message()
 	if a.Needed > 1 {
-		why = fmt.Sprintf("pod group %q needs nodes for %d pods together, and %d fit. For the next: %s", a.group.Name, a.Needed, plan.Fitting, why)
+		why = fmt.Sprintf("pod group %q needs nodes for %d pods together, but only %d fit. The next pod: %s", a.group.Name, a.Needed, plan.Fitting, why)
 	}
 	rules := slices.Concat(plan.Rules, []string{decide.RuleGang})
 	for _, p := range a.Pods {

@@ -40,7 +40,7 @@ func newSchedulerMetrics() *schedulerMetrics {
 			Name: "scheduler_scheduling_algorithm_duration_seconds", Help: "Scheduling algorithm latency in seconds", Buckets: seconds,
 		}),
 		sli: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "scheduler_pod_scheduling_sli_duration_seconds", Help: "E2e latency for a pod being scheduled, from its first attempt on, by the number of attempts.",
+			Name: "scheduler_pod_scheduling_sli_duration_seconds", Help: "End-to-end latency of scheduling a pod, from its first attempt, by the number of attempts.",
 			Buckets: prometheus.ExponentialBuckets(0.01, 2, 20),
 		}, []string{"attempts"}),
 		tries: prometheus.NewHistogram(prometheus.HistogramOpts{

@@ -185,6 +185,6 @@ func (s *session) reportOnGroup(ctx context.Context, g podGroup, edit func(*[]me
 
 func (s *session) warnOfGroupError(ctx context.Context, g podGroup, err error) {
 	if err != nil && ctx.Err() == nil {
-		s.scheduler.cfg.Kit.Log.WarnContext(ctx, "writing for a pod group failed", "podGroup", g.key(), "err", err)
+		s.scheduler.cfg.Kit.Log.WarnContext(ctx, "updating a pod group failed", "podGroup", g.key(), "err", err)
 	}
 }

@@ -75,8 +75,8 @@ func (s *session) writePlacement(ctx context.Context, p *devices.Placement) (rea
 }
 
 var (
-	errOutcomeUnknown = errors.New("it may have been allocated all the same")
-	errClaimChanged   = errors.New("it was deleted, or its allocation has changed, since the decision")
+	errOutcomeUnknown = errors.New("it may have been allocated anyway")
+	errClaimChanged   = errors.New("it was deleted, or its allocation changed, after the scheduling decision")
 )
 
 // reserveClaim gives a claim the allocation that was decided on, unless it has that, and reserves

@@ -152,7 +152,7 @@ func (s *Scheduler) Run(ctx context.Context, fence role.Fence, progress func()) 
 	if err != nil {
 		return fmt.Errorf("watch the cluster: %w", err)
 	}
-	s.cfg.Kit.Log.InfoContext(ctx, "scheduler starts", "fence", fence.String(), "nodes", len(s.nodes.GetStore().ListKeys()))
+	s.cfg.Kit.Log.InfoContext(ctx, "starting scheduler", "fence", fence.String(), "nodes", len(s.nodes.GetStore().ListKeys()))
 	r.schedulePods(ctx)
 	return nil
 }

@@ -301,7 +301,7 @@ func (s *session) runWithProgress(work func()) {
 func (s *session) handlePanic(ctx context.Context, qp *queuedPod, pod *decide.PodInfo, err error) {
 	qp.panics++
 	s.scheduler.metrics.recordAttempt(qp, resultError)
-	s.scheduler.cfg.Kit.Log.ErrorContext(ctx, "deciding a pod panicked", "pod", podKey(pod.Object), "crashes", qp.panics, "err", err)
+	s.scheduler.cfg.Kit.Log.ErrorContext(ctx, "scheduling a pod panicked", "pod", podKey(pod.Object), "crashes", qp.panics, "err", err)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if qp.panics < maxPanics {
@@ -310,7 +310,7 @@ func (s *session) handlePanic(ctx context.Context, qp *queuedPod, pod *decide.Po
 	}
 	s.queue.removePod(pod.Object.UID) // until it changes or the role moves
 	s.scheduler.cfg.Kit.Recorder.Eventf(pod.Object, nil, corev1.EventTypeWarning, "FailedScheduling", "Scheduling",
-		"The scheduler crashed on this pod %d times and leaves it alone until it changes", maxPanics)
+		"The scheduler crashed on this pod %d times and skips it until it changes", maxPanics)
 }
 
 func podKey(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }

@@ -59,7 +59,7 @@ func (s *Simulation) Judge(p *corev1.Pod) func(node string) string {
 	return func(node string) string {
 		n := snapshot.Node(node)
 		if n == nil {
-			return "node is not there"
+			return "node not found"
 		}
 		return strings.Join(judge(n), ", ")
 	}

@@ -175,7 +175,7 @@ type noMetrics struct {
 func newWebhookAuthorizer(a *apiserverapi.AuthorizerConfiguration, compiler authorizationcel.Compiler) (*authzwebhook.WebhookAuthorizer, error) {
 	w := a.Webhook
 	if w.ConnectionInfo.Type != apiserverapi.AuthorizationWebhookConnectionInfoTypeKubeConfigFile || w.ConnectionInfo.KubeConfigFile == nil {
-		return nil, errors.New("webhook.connectionInfo must name a kubeConfigFile")
+		return nil, errors.New("webhook.connectionInfo must specify a kubeConfigFile")
 	}
 	client, err := webhook.LoadKubeconfig(*w.ConnectionInfo.KubeConfigFile, nil)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 
 // ErrUnauthenticated is returned when a client shows nothing by which it is
 // known, or something that is not good.
-var ErrUnauthenticated = errors.New("a client certificate or a bearer token that the cluster knows is needed")
+var ErrUnauthenticated = errors.New("a valid client certificate or bearer token is required")
 
 // newDelegatedAuthn authenticates clients of this peer's other servers.
 func newDelegatedAuthn(tokens authenticator.Token, c *Config) authenticator.Request {

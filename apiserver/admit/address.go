@@ -19,7 +19,7 @@ func (c Config) protectServiceAddress(_ context.Context, a admission.Attributes)
 	ref := ip.Spec.ParentRef
 	svc, ok := c.Reader.Get("/services", ref.Namespace, ref.Name).(*corev1.Service)
 	if ok && slices.Contains(svc.Spec.ClusterIPs, ip.Name) {
-		return newForbidden(a, "the service %s/%s has the address", ref.Namespace, ref.Name)
+		return newForbidden(a, "the address is in use by service %s/%s", ref.Namespace, ref.Name)
 	}
 	return nil
 }

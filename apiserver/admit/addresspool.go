@@ -67,13 +67,13 @@ func (c Config) listForeignRanges(pool string) (out []foreignRange) {
 		out = append(out, foreignRange{netipx.IPRangeFrom(vip, vip), vip.String() + ", the virtual address of the API"})
 	}
 	for _, p := range c.PodCIDRs {
-		prefix(p, "the range of pods")
+		prefix(p, "the pod CIDR")
 	}
 	for obj := range c.Reader.Each(networkingv1.GroupName+"/servicecidrs", "") {
 		if r, ok := obj.(*networkingv1.ServiceCIDR); ok {
 			for _, text := range r.Spec.CIDRs {
 				if p, err := netip.ParsePrefix(text); err == nil {
-					prefix(p, "a range of cluster addresses")
+					prefix(p, "a service CIDR")
 				}
 			}
 		}

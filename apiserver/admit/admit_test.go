@@ -294,7 +294,7 @@ func TestARequestIsRefusedWithTheReason(t *testing.T) {
 		{"a privileged pod where nothing restricts it", request{obj: pod(privileged)}, ""},
 		{"a privileged pod in a namespace of level baseline", request{obj: pod(in("safe"), privileged)}, `violates PodSecurity "baseline:latest"`},
 
-		{"the deletion of a service's address", request{op: admission.Delete, old: address("web")}, "the service default/web has the address"},
+		{"the deletion of a service's address", request{op: admission.Delete, old: address("web")}, "the address is in use by service default/web"},
 		{"the deletion of a deleted service's address", request{op: admission.Delete, old: address("gone")}, ""},
 
 		{"an approval with the verb on the signer's domain", request{user: "ann", op: admission.Update, obj: own, old: own, sub: "approval"}, ""},

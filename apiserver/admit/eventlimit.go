@@ -52,7 +52,7 @@ func ParseEventLimits(raw []byte) ([]EventLimit, error) {
 			return nil, fmt.Errorf("event limits: limits[%d].type is %q, want Server, Namespace, User or SourceAndObject", i, l.Type)
 		}
 		if l.QPS <= 0 || l.Burst <= 0 || l.CacheSize < 0 {
-			return nil, fmt.Errorf("event limits: limits[%d]: qps and burst must be positive, cacheSize not negative", i)
+			return nil, fmt.Errorf("event limits: limits[%d]: qps and burst must be positive, and cacheSize must not be negative", i)
 		}
 	}
 	return c.Limits, nil

@@ -130,7 +130,7 @@ func restrictNode(node string, a admission.Attributes) error {
 func restrictRegistration(node string, peer *meshv1.Peer, a admission.Attributes) error {
 	isWorker := slices.Contains(a.GetUserInfo().GetGroups(), peerid.WorkersGroup)
 	if a.GetOperation() == admission.Create && (peer == nil && isWorker || peer != nil && peer.Spec.Leaving) {
-		return newForbidden(a, "node %q is leaving the mesh", node)
+		return newForbidden(a, "node %q is leaving the cluster", node)
 	}
 	return nil
 }
@@ -225,7 +225,7 @@ func restrictRequest(node string, a admission.Attributes) error {
 	}
 	client := csr.Spec.SignerName == certificatesv1.KubeAPIServerClientKubeletSignerName || csr.Spec.SignerName == certificatesv1.KubeAPIServerClientSignerName
 	if client && slices.Contains(a.GetUserInfo().GetGroups(), peerid.WorkersGroup) {
-		return newForbidden(a, "worker %q may not request client certificates: the mesh renews its own", node)
+		return newForbidden(a, "worker %q may not request client certificates: the cluster renews them automatically", node)
 	}
 	if csr.Spec.SignerName != certificatesv1.KubeletServingSignerName && csr.Spec.SignerName != certificatesv1.KubeAPIServerClientKubeletSignerName {
 		return nil

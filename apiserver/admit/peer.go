@@ -34,12 +34,12 @@ func (c Config) protectPeer(ctx context.Context, a admission.Attributes) error {
 	switch {
 	case p != nil && old != nil:
 		if !mayChangePeer(ctx, a, p, old) {
-			return newForbidden(a, "the mesh keeps this record itself: only spec.zone, labels and your own annotations may be edited; "+
+			return newForbidden(a, "the cluster manages this object: only spec.zone, labels and your own annotations may be edited; "+
 				"use `skein remove`, `skein leave`, `skein promote` or `skein demote`, or change the flags of the machine")
 		}
 		return c.keepLastFullPeer(ctx, a, p, old)
 	case p != nil && !isMeshWrite(ctx, a):
-		return newForbidden(a, "a machine becomes a peer by `skein join`")
+		return newForbidden(a, "to add a peer, run `skein join` on the machine")
 	case old != nil && !old.Spec.Leaving:
 		return refuseMemberDeletion(a, old.Name)
 	}
@@ -65,7 +65,7 @@ func (c Config) protectNode(ctx context.Context, a admission.Attributes) error {
 }
 
 func refuseMemberDeletion(a admission.Attributes, name string) error {
-	return newForbidden(a, "%[1]s is a member of the mesh: `skein leave` on that machine takes it out, or `skein remove %[1]s` if it is lost", name)
+	return newForbidden(a, "%[1]s is a member of the cluster: run `skein leave` on that machine, or `skein remove %[1]s` if it is lost", name)
 }
 
 // mayChangePeer reports whether an update is harmless, or one of the mesh itself. Steps that go
@@ -109,7 +109,7 @@ func (c Config) keepLastFullPeer(ctx context.Context, a admission.Attributes, p,
 			return nil
 		}
 	}
-	return newForbidden(a, "%s is the last full peer that stays, and holds the cluster's state: let another machine join first", p.Name)
+	return newForbidden(a, "%s is the last remaining full peer and holds the cluster's state: join another machine first", p.Name)
 }
 
 // isMeshWrite reports whether a write is a step of the mesh itself, and not that of a user or a tool.

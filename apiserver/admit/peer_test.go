@@ -88,8 +88,8 @@ func TestOnlyAPeerThatLeavesCanBeDeleted(t *testing.T) {
 	expectVerdict(t, "by way of a finalizer", m.admin.Delete(ctx, "a", metav1.DeleteOptions{PropagationPolicy: &foreground}), "`skein remove a`")
 	expectVerdict(t, "all at once", m.admin.DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{}), "`skein remove a`")
 	expectVerdict(t, "the mark of a removal", patchPeer(t, m.admin, "a", markLeaving, metav1.PatchOptions{}), "")
-	expectVerdict(t, "the last full peer leaves", patchPeer(t, m.admin, "b", markLeaving, metav1.PatchOptions{}), "last full peer")
-	expectVerdict(t, "or is demoted", patchPeer(t, m.daemon, "b", `{"spec":{"class":"Worker"}}`, metav1.PatchOptions{}), "last full peer")
+	expectVerdict(t, "the last full peer leaves", patchPeer(t, m.admin, "b", markLeaving, metav1.PatchOptions{}), "last remaining full peer")
+	expectVerdict(t, "or is demoted", patchPeer(t, m.daemon, "b", `{"spec":{"class":"Worker"}}`, metav1.PatchOptions{}), "last remaining full peer")
 	expectVerdict(t, "one that leaves", m.admin.Delete(ctx, "a", metav1.DeleteOptions{}), "")
 }
 
@@ -124,7 +124,7 @@ func TestToolsCannotChangeWhoAPeerIs(t *testing.T) {
 	} {
 		try := func(who string, peers dynamic.ResourceInterface, manager string, may bool) {
 			err := patchPeer(t, peers, row.peer, row.patch, metav1.PatchOptions{FieldManager: manager, DryRun: []string{metav1.DryRunAll}})
-			expectVerdict(t, who+" "+row.patch, err, map[bool]string{false: "the mesh keeps this record"}[may])
+			expectVerdict(t, who+" "+row.patch, err, map[bool]string{false: "the cluster manages this object"}[may])
 		}
 		try("kubectl", m.admin, "kubectl-patch", row.byTool)
 		try("a client without a field manager", m.script, "", row.byTool)
@@ -136,7 +136,7 @@ func TestToolsCannotChangeWhoAPeerIs(t *testing.T) {
 	_, err = m.admin.Apply(t.Context(), "a", newPeerRecord(t, "a", meshv1.Full), apply)
 	expectVerdict(t, "applied as it is", err, "")
 	_, err = m.admin.Apply(t.Context(), "a", newPeerRecord(t, "a", meshv1.Worker), apply)
-	expectVerdict(t, "applied as it once was", err, "the mesh keeps this record")
+	expectVerdict(t, "applied as it once was", err, "the cluster manages this object")
 	_, err = m.admin.Apply(t.Context(), "removed", newPeerRecord(t, "removed", meshv1.Full), apply)
 	expectVerdict(t, "applied after its removal", err, "`skein join`")
 	_, err = m.admin.Create(t.Context(), newPeerRecord(t, "removed", meshv1.Full), metav1.CreateOptions{FieldManager: "kubectl-create"})
@@ -184,7 +184,7 @@ func TestAPruneLeavesWhatTheClusterNeeds(t *testing.T) {
 
 	_, err := c.StorageV1().CSIDrivers().Create(ctx, &storagev1.CSIDriver{ObjectMeta: named("", "local.skein.dev")}, metav1.CreateOptions{})
 	expectVerdict(t, "the driver is made", err, "")
-	expectVerdict(t, "the driver", c.StorageV1().CSIDrivers().Delete(ctx, "local.skein.dev", now), "the local volumes need")
+	expectVerdict(t, "the driver", c.StorageV1().CSIDrivers().Delete(ctx, "local.skein.dev", now), "local volumes need")
 
 	_, err = rbac.ClusterRoles().Create(ctx, &rbacv1.ClusterRole{ObjectMeta: named("", "system:coredns")}, metav1.CreateOptions{})
 	expectVerdict(t, "an add-on's role is made", err, "")

@@ -75,7 +75,7 @@ func newPodSecurity(c Config) *podSecurity {
 func (p *podSecurity) newLibrary(config *podsecurityconfig.PodSecurityConfiguration) (*podsecurity.Admission, error) {
 	evaluator, err := podsecuritypolicy.NewEvaluator(podsecuritypolicy.DefaultChecks(), nil)
 	if err != nil {
-		return nil, fmt.Errorf("make pod security checks: %w", err)
+		return nil, fmt.Errorf("create pod security checks: %w", err)
 	}
 	recorder := podsecuritymetrics.NewPrometheusRecorder(podsecurityapi.GetAPIVersion())
 	recorder.MustRegister(func(all ...metrics.Registerable) {

@@ -64,7 +64,7 @@ func (c Config) checkSchedulerConfig(ctx context.Context, a admission.Attributes
 	}
 	may, _, _ := c.Authorizer.Authorize(ctx, authorizer.AttributesRecord{User: a.GetUserInfo(), Verb: "put", Path: setting.Path}) // no answer is no right
 	if may != authorizer.DecisionAllow {
-		return newForbidden(a, "it configures the scheduler, which takes the right to put %s", setting.Path)
+		return newForbidden(a, "it configures the scheduler, which requires permission to put %s", setting.Path)
 	}
 	if deletes {
 		return nil

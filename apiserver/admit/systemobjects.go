@@ -27,7 +27,7 @@ func protectSystemObjects(_ context.Context, a admission.Attributes) error {
 		}
 	case *storagev1.CSIDriver:
 		if old.Name == localDriver {
-			return newForbidden(a, "the local volumes need %s; to have no more of them, delete their StorageClass", old.Name)
+			return newForbidden(a, "local volumes need %s; to stop provisioning them, delete their StorageClass", old.Name)
 		}
 	case *rbacv1.ClusterRole:
 		return protectRBAC(a, old, func(first bootstrap.Access) bool { return containsNamesake(first.ClusterRoles, old) })
@@ -52,7 +52,7 @@ func protectRBAC(a admission.Attributes, old metav1.Object, isBuiltIn func(boots
 	if err != nil || !isBuiltIn(first) {
 		return err
 	}
-	return newForbidden(a, "the cluster needs %s; to delete it all the same, annotate it with %s=false first", old.GetName(), rbacv1.AutoUpdateAnnotationKey)
+	return newForbidden(a, "the cluster needs %s; to delete it anyway, annotate it with %s=false first", old.GetName(), rbacv1.AutoUpdateAnnotationKey)
 }
 
 func containsNamesake[T metav1.Object](all []T, obj T) bool {

@@ -52,7 +52,7 @@ func (a *Aggregator) startAvailabilityChecks() error {
 			case <-first:
 			}
 			if err := a.checkAvailability(c); err != nil {
-				a.cfg.Log.ErrorContext(c, "aggregated api servers are not watched", "err", err)
+				a.cfg.Log.ErrorContext(c, "cannot watch aggregated api servers", "err", err)
 			}
 		}()
 		return nil

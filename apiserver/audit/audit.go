@@ -70,10 +70,10 @@ func New(given *options.AuditOptions, events *slog.Logger) (*Auditor, error) {
 		return nil, fmt.Errorf("audit: %w", err)
 	}
 	file.onFailure = func(err error) {
-		events.Warn("audit log cannot be written", "path", log.Path, "err", err)
+		events.Warn("cannot write the audit log", "path", log.Path, "err", err)
 	}
 	file.onRecovery = func() {
-		events.Info("audit log is written again", "path", log.Path)
+		events.Info("writing the audit log works again", "path", log.Path)
 	}
 	a.log = file
 	backend := file.newBackend(&log)
@@ -221,7 +221,7 @@ func openLogFile(o *options.AuditLogOptions) (*logFile, error) {
 		return &logFile{output: stdout{os.Stdout}}, nil
 	}
 	if err := os.MkdirAll(filepath.Dir(o.Path), 0o700); err != nil {
-		return nil, fmt.Errorf("make directory of the log: %w", err)
+		return nil, fmt.Errorf("create log directory: %w", err)
 	}
 	f, err := os.OpenFile(o.Path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 func CheckFields(policy []byte) error {
 	_, _, err := serializer.NewCodecFactory(audit.Scheme, serializer.EnableStrict).UniversalDecoder().Decode(policy, nil, &auditinternal.Policy{})
 	if strict, ok := runtime.AsStrictDecodingError(err); ok {
-		return fmt.Errorf("%w: it is ignored, so a rule may match more than was meant", utilerrors.NewAggregate(strict.Errors()))
+		return fmt.Errorf("%w: it is ignored, so a rule may match more than intended", utilerrors.NewAggregate(strict.Errors()))
 	}
 	return nil
 }

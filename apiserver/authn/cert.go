@@ -43,7 +43,7 @@ func VerifyOptions(ca *trust.Bundle) authx509.VerifyOptionFunc {
 	}
 }
 
-var errRevoked = errors.New("the certificate is no longer good: its machine was removed")
+var errRevoked = errors.New("the certificate is no longer valid: its machine was removed from the cluster")
 
 type verifiedChain struct {
 	response *authenticator.Response

@@ -221,7 +221,7 @@ func (t *Tokens) verifySignature(ctx context.Context, parsed *jwt.JSONWebToken, 
 		}
 	}
 	if key == nil || parsed.Claims(&key.key.PublicKey, claims...) != nil {
-		return errors.New("service account token: the signature is not this cluster's")
+		return errors.New("service account token: not signed by this cluster")
 	}
 	return nil
 }

@@ -126,7 +126,7 @@ func (s *Server) answerRequest(r *http.Request) (any, error) {
 		return s.listCustomValues(r.Context(), q)
 	}
 	if s.IsReplaced(custom.SchemeGroupVersion) { // autoscalers ask for the older version first, and must go on to the adapter
-		return nil, newNotFound("another server is installed for %s: ask for that version", custom.SchemeGroupVersion)
+		return nil, newNotFound("another server is installed for %s: request that version", custom.SchemeGroupVersion)
 	}
 	list, err := s.listCustomValues(r.Context(), q)
 	if err != nil {
@@ -207,7 +207,7 @@ func (s *Server) listCustomValues(ctx context.Context, q question) (*custom.Metr
 		}
 	}
 	if len(list.Items) == 0 {
-		return nil, newNotFound("the query %s gives no number whose label %q names %s %s", query, resource.Label, q.resource, q.name)
+		return nil, newNotFound("the query %s returned no value whose label %q matches %s %s", query, resource.Label, q.resource, q.name)
 	}
 	return list, nil
 }
@@ -224,7 +224,7 @@ func (s *Server) listExternalValues(ctx context.Context, q question) (any, error
 		}
 	}
 	if len(list.Items) == 0 {
-		return nil, newNotFound("the query %s gives no number in the namespace %s", query, q.namespace)
+		return nil, newNotFound("the query %s returned no value in the namespace %s", query, q.namespace)
 	}
 	return list, nil
 }

@@ -108,14 +108,14 @@ func TestUpstreamsClientsGetMetricsByQueries(t *testing.T) {
 		"the series of a selected pod are added up": {ofPods(all), "1 pod: a=3500m."},
 		"series can be selected":                    {ofPods(labels.Set{"code": "500"}.AsSelector()), "1 pod: a=2."},
 		"connections are those of all peers":        {ofObject(here, "Service", "shop", "connections"), "=7."},
-		"what has no value is not 0":                {ofObject(here, "Service", "idle", "connections"), "gives no number"},
+		"what has no value is not 0":                {ofObject(here, "Service", "idle", "connections"), "returned no value"},
 		"a sum needs no label":                      {ofObject(here, "Deployment.apps", "d", "Queue"), "=42."},
 		"a namespace has metrics":                   {ofObject(custom.RootScopedMetrics(), "Namespace", "default", "Queue"), "=42."},
-		"no annotation speaks for the cluster":      {ofObject(custom.RootScopedMetrics(), "Node", "n", "twice"), `{__name__="twice"} gives no number`},
+		"no annotation speaks for the cluster":      {ofObject(custom.RootScopedMetrics(), "Node", "n", "twice"), `{__name__="twice"} returned no value`},
 		"an annotation names the query":             {ofOutside("default", "Queue"), "=42."},
-		"but only in its namespace":                 {ofOutside("kube-system", "Queue"), `{__name__="queue"} gives no number`},
+		"but only in its namespace":                 {ofOutside("kube-system", "Queue"), `{__name__="queue"} returned no value`},
 		"two queries for one name are refused":      {ofOutside("default", "twice"), "one and two have different queries"},
-		"NaN and what overflows are no numbers":     {ofOutside("default", "nan"), "gives no number"},
+		"NaN and what overflows are no numbers":     {ofOutside("default", "nan"), "returned no value"},
 		"a name is no query":                        {ofOutside("default", "a-b"), "annotation metrics.skein.dev/a-b"},
 	} {
 		if !strings.Contains(c.got, c.want) {

@@ -60,7 +60,7 @@ func chooseQueries(scalers []*autoscalingv2.HorizontalPodAutoscaler, of schema.G
 		}
 	}
 	if !seriesName.MatchString(metric) {
-		return nil, newNotFound("no series can be called %s: give the autoscaler its query in the annotation %s%[1]s", metric, AnnotationPrefix)
+		return nil, newNotFound("%s is not a valid series name: set the query in the autoscaler's annotation %s%[1]s", metric, AnnotationPrefix)
 	}
 	if counter, ok := strings.CutSuffix(metric, "_per_second"); ok {
 		return []string{fmt.Sprintf("{__name__=%q} or rate({__name__=%q}[2m])", metric, counter+"_total")}, nil

@@ -179,7 +179,7 @@ func (f *Filter) Run(ctx context.Context) error {
 			return nil
 		case <-f.queuesWanted:
 			if err := f.queueWhileBusy(ctx); err != nil {
-				f.cfg.Log.WarnContext(ctx, "requests are not shared out fairly", "err", err)
+				f.cfg.Log.WarnContext(ctx, "priority and fairness is not being enforced", "err", err)
 			}
 		}
 	}

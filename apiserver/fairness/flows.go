@@ -34,7 +34,7 @@ func (f *Filter) MaintainFlows(ctx context.Context) error {
 		return err
 	}
 	return f.cfg.Objects.Follow(ctx, flowcontrolv1.GroupName, func(ctx context.Context) error {
-		err := retry.UntilDone(ctx, f.cfg.Log, "keep flows", func(ctx context.Context) error { return f.ensureFlows(ctx, client.FlowcontrolV1()) })
+		err := retry.UntilDone(ctx, f.cfg.Log, "maintain default flow schemas and priority levels", func(ctx context.Context) error { return f.ensureFlows(ctx, client.FlowcontrolV1()) })
 		if err != nil {
 			return err
 		}
@@ -93,12 +93,12 @@ func (f *Filter) ensureFlows(ctx context.Context, client flowcontrolclient.Flowc
 			_, err = client.PriorityLevelConfigurations().Update(ctx, have, metav1.UpdateOptions{})
 		}
 		if err = ignoreWriteRace(err); err != nil {
-			return fmt.Errorf("keep level %s: %w", name, err)
+			return fmt.Errorf("ensure priority level %s: %w", name, err)
 		}
 	}
 	for name, want := range defaultFlowSchemas() {
 		if err := f.ensureSchema(ctx, client.FlowSchemas(), want); err != nil {
-			return fmt.Errorf("keep flow %s: %w", name, err)
+			return fmt.Errorf("ensure flow schema %s: %w", name, err)
 		}
 	}
 	return nil

@@ -23,8 +23,8 @@ func AddressPool() registry.Kind {
 	k := declareClusterScoped[meshv1.AddressPool, meshv1.AddressPoolList](meshv1.SchemeGroupVersion, "addresspools")
 	k.Categories = []string{"mesh"}
 	k.Columns = []metav1.TableColumnDefinition{
-		stringColumn("Addresses", "The pool's prefixes and ranges."), stringColumn("Auto-Assign", "Whether Services get its addresses without naming it."),
-		stringColumn("Namespaces", "Whose Services may have its addresses."), ageColumn(),
+		stringColumn("Addresses", "The pool's prefixes and ranges."), stringColumn("Auto-Assign", "Whether Services get addresses from this pool without requesting it by name."),
+		stringColumn("Namespaces", "The namespaces whose Services may use this pool."), ageColumn(),
 	}
 	k.Row = typedRow(func(p *meshv1.AddressPool) []any {
 		return []any{
@@ -52,7 +52,7 @@ func AddressPool() registry.Kind {
 
 func validateAddressPool(s *meshv1.AddressPoolSpec, path *field.Path) (errs field.ErrorList) {
 	if len(s.Addresses) == 0 {
-		errs = append(errs, field.Required(path.Child("addresses"), "a pool has at least one address"))
+		errs = append(errs, field.Required(path.Child("addresses"), "a pool must have at least one address"))
 	}
 	ranges := make([]netipx.IPRange, len(s.Addresses)) // those that cannot be read overlap none
 	for i, text := range s.Addresses {

@@ -30,11 +30,11 @@ func NodeGroup() registry.Kind {
 	k := declareClusterScoped[meshv1.NodeGroup, meshv1.NodeGroupList](meshv1.SchemeGroupVersion, "nodegroups")
 	k.Categories = []string{"mesh"}
 	k.Columns = []metav1.TableColumnDefinition{
-		stringColumn("Provider", "What makes the machines."),
-		{Name: "Min", Type: "integer", Description: "The least number of machines."},
-		{Name: "Max", Type: "integer", Description: "The largest number of machines."},
-		{Name: "Size", Type: "integer", Description: "The machines that are there or on their way."},
-		{Name: "Ready", Type: "integer", Description: "The machines that take pods."},
+		stringColumn("Provider", "The provider that creates the machines."),
+		{Name: "Min", Type: "integer", Description: "The minimum number of machines."},
+		{Name: "Max", Type: "integer", Description: "The maximum number of machines."},
+		{Name: "Size", Type: "integer", Description: "The number of machines that exist or are being created."},
+		{Name: "Ready", Type: "integer", Description: "The number of machines that are ready for pods."},
 		stringColumn("Scale-Up", "Whether the group can grow, or why not."), ageColumn(),
 	}
 	k.Row = typedRow(func(g *meshv1.NodeGroup) []any {
@@ -78,10 +78,10 @@ func validateNodeGroup(s *meshv1.NodeGroupSpec, path *field.Path) (errs field.Er
 			errs = append(errs, field.Invalid(at, value, why))
 		}
 	}
-	refuseIf(len(apivalidation.NameIsDNSLabel(s.Provider, false)) > 0, path.Child("provider"), s.Provider, "must be a name of lower case letters, digits and '-', and no path")
+	refuseIf(len(apivalidation.NameIsDNSLabel(s.Provider, false)) > 0, path.Child("provider"), s.Provider, "must consist of lower case letters, digits and '-'; paths are not allowed")
 	// A program that runs as root gets it as an argument.
 	plain, _ := regexp.MatchString(`^([A-Za-z0-9][-A-Za-z0-9_.:/]{0,252})?$`, s.ID) // the expression is valid
-	refuseIf(!plain, path.Child("id"), s.ID, "must begin with a letter or digit, and have only these and -_.:/")
+	refuseIf(!plain, path.Child("id"), s.ID, "must begin with a letter or digit, and contain only letters, digits and -_.:/")
 	refuseIf(s.MinSize < 0, path.Child("minSize"), s.MinSize, "must not be negative")
 	refuseIf(s.MaxSize < s.MinSize || s.MaxSize > maxGroupSize, path.Child("maxSize"), s.MaxSize, "must be between minSize and 1000")
 	if d := s.ProvisionTimeout; d != nil { // a join token is good for so long
@@ -95,7 +95,7 @@ func validateNodeGroup(s *meshv1.NodeGroupSpec, path *field.Path) (errs field.Er
 		refuseIf(d.Duration < time.Second, down.Child("unneededTime"), d.Duration.String(), "must be at least 1s")
 	}
 	if d := s.ScaleDown.UnreadyTime; d != nil {
-		refuseIf(d.Duration < time.Minute, down.Child("unreadyTime"), d.Duration.String(), "must be at least 1m, in which a machine restarts")
+		refuseIf(d.Duration < time.Minute, down.Child("unreadyTime"), d.Duration.String(), "must be at least 1m, so that a machine has time to reboot")
 	}
 	template := path.Child("template")
 	for i, t := range s.Template.Taints {

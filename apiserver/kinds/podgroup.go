@@ -16,7 +16,7 @@ func PodGroup() registry.Kind {
 	k := declareNamespaced[schedulingv1beta1.PodGroup, schedulingv1beta1.PodGroupList](schedulingv1beta1.SchemeGroupVersion, "podgroups")
 	k.Columns = []metav1.TableColumnDefinition{
 		stringColumn("Policy", fieldDoc(schedulingv1beta1.PodGroupSpec{}, "schedulingPolicy")),
-		stringColumn("Workload", "The Workload from whose template the group was made."),
+		stringColumn("Workload", "The Workload whose template the group was created from."),
 		stringColumn("Status", "Whether the group has been scheduled or disrupted."), ageColumn(),
 	}
 	k.Row = typedRow(podGroupRow)

@@ -47,8 +47,8 @@ func Convert(next http.Handler, stored Objects, codecs runtime.NegotiatedSeriali
 			next.ServeHTTP(w, r)
 			return
 		}
-		warning.AddWarning(r.Context(), "", fmt.Sprintf("%s %s is unavailable in Kubernetes today, and taken as %s here; use %[3]s %[2]s. "+
-			"Both name one object: deleting or pruning either deletes it", a.old, a.kind, a.present))
+		warning.AddWarning(r.Context(), "", fmt.Sprintf("%s %s is no longer served by Kubernetes, and is treated as %s here; use %[3]s %[2]s. "+
+			"Both refer to the same object: deleting or pruning either deletes it", a.old, a.kind, a.present))
 		audit.AddAuditAnnotation(r.Context(), "k8s.io/deprecated", "true")
 		if err := a.upgradeRequest(r, stored, maxBody); err != nil {
 			responsewriters.ErrorNegotiated(err, codecs, a.old, w, r)

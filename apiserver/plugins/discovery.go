@@ -39,7 +39,7 @@ func (d *discoveryTracker) waitForDescription(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-limit.C:
-		return errors.New("the API has not been described in time")
+		return errors.New("timed out waiting for the API's OpenAPI schema")
 	}
 }
 

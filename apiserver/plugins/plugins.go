@@ -236,18 +236,18 @@ func (o *onDemand) getPlugin() (admission.Interface, error) {
 	if o.waitReady == nil {
 		p, err := o.newPlugin()
 		if err != nil {
-			return nil, fmt.Errorf("make admission by %s: %w", o.name, err)
+			return nil, fmt.Errorf("create admission plugin %s: %w", o.name, err)
 		}
 		start, err := o.initialize(p)
 		if err != nil {
-			return nil, fmt.Errorf("prepare admission by %s: %w", o.name, err)
+			return nil, fmt.Errorf("prepare admission plugin %s: %w", o.name, err)
 		}
 		o.starting, o.waitReady = p, start()
 	}
 	// It runs now. If it is not ready in time, the next request waits for this
 	// one instead of starting another.
 	if err := o.waitReady(); err != nil {
-		return nil, fmt.Errorf("start admission by %s: %w", o.name, err)
+		return nil, fmt.Errorf("start admission plugin %s: %w", o.name, err)
 	}
 	o.running.Store(&o.starting)
 	return o.starting, nil

@@ -78,7 +78,7 @@ type heldPage struct {
 // Write implements io.Writer. Each = may begin a link.
 func (p *heldPage) Write(data []byte) (int, error) {
 	if p.text.Len()+len(data) > maxPage {
-		return 0, fmt.Errorf("it has more than %d MiB", maxPage>>20)
+		return 0, fmt.Errorf("it is larger than %d MiB", maxPage>>20)
 	}
 	if err := p.share.takeBytes(pageCopies*len(data) + p.prefixBytes*bytes.Count(data, []byte("="))); err != nil {
 		return 0, err

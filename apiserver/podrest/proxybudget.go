@@ -40,7 +40,7 @@ func (s *proxyShare) takeBytes(bytes int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.taken+bytes > proxyBytes || b.byNamespace[s.namespace]+bytes > proxyBytes/2 {
-		return apierrors.NewTooManyRequests("proxied requests take too much of this peer's memory", 1)
+		return apierrors.NewTooManyRequests("proxied requests are using too much of this peer's memory", 1)
 	}
 	if b.byNamespace == nil {
 		b.byNamespace = map[string]int{}

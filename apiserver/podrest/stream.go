@@ -233,15 +233,15 @@ func (p *Pods) Summary(ctx context.Context, node string) (*stats.Summary, error)
 	u.Path = "/stats/summary"
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), http.NoBody)
 	if err != nil {
-		return nil, fmt.Errorf("ask kubelet of %s: %w", node, err)
+		return nil, fmt.Errorf("query kubelet on %s: %w", node, err)
 	}
 	resp, err := p.newKubeletTransport().RoundTrip(req)
 	if err != nil {
-		return nil, fmt.Errorf("ask kubelet of %s: %w", node, err)
+		return nil, fmt.Errorf("query kubelet on %s: %w", node, err)
 	}
 	defer func() { _ = resp.Body.Close() }() // only read
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("ask kubelet of %s: %s", node, resp.Status)
+		return nil, fmt.Errorf("query kubelet on %s: %s", node, resp.Status)
 	}
 	out := &stats.Summary{}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxSummary)).Decode(out); err != nil {

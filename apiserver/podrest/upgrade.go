@@ -61,7 +61,7 @@ func (c *upgradeConn) Read(p []byte) (int, error) {
 		header := bufio.NewReader(io.TeeReader(io.LimitReader(c.Conn, maxAnswerHeader), &seen))
 		resp, err := http.ReadResponse(header, nil) //nolint:bodyclose // the caller reads the body
 		if err != nil {
-			return 0, apierrors.NewServiceUnavailable(fmt.Sprintf("read the answer's header, of at most %d KiB: %v", maxAnswerHeader>>10, err))
+			return 0, apierrors.NewServiceUnavailable(fmt.Sprintf("read the response header (at most %d KiB): %v", maxAnswerHeader>>10, err))
 		}
 		rest := io.LimitReader(c.Conn, maxAnswerHeader)
 		if resp.StatusCode == http.StatusSwitchingProtocols {

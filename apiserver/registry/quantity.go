@@ -86,7 +86,7 @@ func (c quantityCheckingCodec) Decode(data []byte, defaults *schema.GroupVersion
 }
 
 func (s strategy) refuseVastQuantity() field.ErrorList {
-	return field.ErrorList{field.Forbidden(field.NewPath(s.kind.Kind), "no quantity may be beyond 1e308")}
+	return field.ErrorList{field.Forbidden(field.NewPath(s.kind.Kind), "quantities must not exceed 1e308")}
 }
 
 // hasVastQuantity reports whether a quantity below v is beyond a float64. None such may be stored:

@@ -297,7 +297,7 @@ func (in *Informer) applyEvent(ctx context.Context, e *store.Event) {
 
 func (in *Informer) logUnreadable(ctx context.Context, key string, err error) {
 	in.skipped.Store(true)
-	in.hub.log.ErrorContext(ctx, "object cannot be decoded, informers leave it out", "kind", in.kind.Name, "key", key, "err", err)
+	in.hub.log.ErrorContext(ctx, "cannot decode object, informers skip it", "kind", in.kind.Name, "key", key, "err", err)
 }
 
 func (in *Informer) transformedLocked(ctx context.Context, key string, obj any) any {

@@ -30,7 +30,7 @@ func UntilDone(ctx context.Context, log *slog.Logger, task string, f func(contex
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		log.DebugContext(ctx, "task failed, trying again", "task", task, "pause", pause.Current(), "err", err)
+		log.DebugContext(ctx, "task failed, retrying", "task", task, "pause", pause.Current(), "err", err)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

@@ -84,7 +84,7 @@ func newKeyTransformer(all []Key) (value.Transformer, error) {
 	}
 	// What was stored before there was a key is read as it is, and is stale.
 	keys = append(keys, value.PrefixTransformer{Transformer: identity.NewEncryptCheckTransformer()})
-	return value.NewPrefixTransformers(errors.New("no sealing key opens this value"), keys...), nil
+	return value.NewPrefixTransformers(errors.New("none of the encryption keys can decrypt this value"), keys...), nil
 }
 
 // sealingKeysIn returns the keys as they stand in one state of the store.

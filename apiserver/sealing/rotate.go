@@ -153,7 +153,7 @@ func (s *Sealer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case http.MethodPut:
 		err = s.resealWithFirstKey(r.Context())
 	default:
-		http.Error(w, "only GET, POST and PUT are known", http.StatusMethodNotAllowed)
+		http.Error(w, "only GET, POST and PUT are supported", http.StatusMethodNotAllowed)
 		return
 	}
 	var list sealkey.List

@@ -130,5 +130,5 @@ func retryClaims(write func() (runtime.Object, error)) (runtime.Object, error) {
 			return obj, err
 		}
 	}
-	return nil, apierrors.NewServiceUnavailable("no free address was found in time: try again")
+	return nil, apierrors.NewServiceUnavailable("timed out looking for a free address: try again")
 }

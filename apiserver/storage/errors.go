@@ -117,7 +117,7 @@ func outageError(code int32, reason metav1.StatusReason, kind, err error) error 
 		}
 	}
 	if errors.Is(err, store.ErrUnknown) {
-		st.Message += "; the change may or may not be made once it can be"
+		st.Message += "; the change may still be applied once writes are possible again"
 	}
 	return &apierrors.StatusError{ErrStatus: st}
 }

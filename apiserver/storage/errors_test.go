@@ -57,7 +57,7 @@ func TestOutageIsToldInOneLineWithItsCauses(t *testing.T) {
 		"a full disk": {&store.Outage{Kind: store.ErrNoSpace, Voters: 1, DiskFull: []string{"a"}}, "the disk of a is full", 1},
 		"a write that was sent": {
 			errors.Join(store.ErrUnknown, &store.Outage{Kind: store.ErrNoQuorum, Voters: 1, Unreachable: []string{"a"}}),
-			"no quorum: a does not answer, the only voter; the change may or may not be made once it can be", 1,
+			"no quorum: a does not answer, the only voter; the change may still be applied once writes are possible again", 1,
 		},
 		"an unknown cause": {store.ErrNoQuorum, store.ErrNoQuorum.Error(), 0},
 	} {

@@ -311,7 +311,7 @@ func (s *Storage) Each(ctx context.Context, view store.View, namespace string) i
 		for e := range view.Ascend(prefix, prefix) {
 			obj, err := c.readShared(ctx, e)
 			if err != nil {
-				s.log.ErrorContext(ctx, "stored object cannot be decoded, it is left out", "key", e.Key, "err", err)
+				s.log.ErrorContext(ctx, "cannot decode stored object, skipping it", "key", e.Key, "err", err)
 				continue
 			}
 			if !yield(obj) {

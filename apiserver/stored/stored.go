@@ -100,7 +100,7 @@ func parseKey(key string) (k Key, ok bool) {
 }
 
 // errEncrypted says that an object is encrypted by a key that is not in the mesh's keyring.
-var errEncrypted = errors.New("it is encrypted by the keys of an EncryptionConfiguration, which are not in backups")
+var errEncrypted = errors.New("it is encrypted with the keys of an EncryptionConfiguration, which backups do not contain")
 
 // Decode returns the object of a key.
 func (s *State) Decode(ctx context.Context, e *store.KeyValue) (*unstructured.Unstructured, error) {
@@ -116,7 +116,7 @@ func (s *State) Decode(ctx context.Context, e *store.KeyValue) (*unstructured.Un
 	case bytes.HasPrefix(data, []byte("k8s:enc:")):
 		return nil, fmt.Errorf("read %s: %w", e.Key, errEncrypted)
 	case bytes.HasPrefix(data, []byte("skein:seal:")): // the sealer takes what none of its keys has sealed for plain
-		return nil, fmt.Errorf("read %s: no key of the backup opens it", e.Key)
+		return nil, fmt.Errorf("read %s: none of the backup's keys can decrypt it", e.Key)
 	case bytes.HasPrefix(data, []byte("{")):
 		if err := out.UnmarshalJSON(data); err != nil {
 			return nil, fmt.Errorf("decode %s: %w", e.Key, err)

@@ -20,7 +20,7 @@ import (
 func (k *Keeper) MaintainAuthConfig(ctx context.Context) error {
 	for {
 		clients, proxies := k.cfg.ClientCA.Changed(), k.cfg.FrontProxyCA.Changed() // before reading, so that nothing is missed
-		if retry.UntilDone(ctx, k.cfg.Log, "publish the authorities of clients", k.publishAuthConfig) != nil {
+		if retry.UntilDone(ctx, k.cfg.Log, "publish the client CAs", k.publishAuthConfig) != nil {
 			return nil //nolint:nilerr // ctx has ended
 		}
 		select {

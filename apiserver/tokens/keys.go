@@ -52,7 +52,7 @@ type parsedKeys struct {
 func (s *keyStore) currentKeys() []*authn.Key {
 	p, err := s.readKeys(s.store.Local())
 	if err != nil {
-		s.log.ErrorContext(s.ctx, "token keys are unreadable: no token is good", "err", err)
+		s.log.ErrorContext(s.ctx, "cannot read the token signing keys, all tokens are rejected", "err", err)
 		return nil
 	}
 	return p.keys
@@ -101,7 +101,7 @@ func (s *keyStore) parseKeys(raw []byte) (*parsedKeys, error) {
 		p.keys = append(p.keys, key)
 	}
 	if len(p.keys) == 0 {
-		return nil, errors.New("decode token keys: there is none")
+		return nil, errors.New("decode token keys: no keys found")
 	}
 	return p, nil
 }
@@ -150,7 +150,7 @@ func (s *keyStore) updateKeys(ctx context.Context, edit func(*parsedKeys) ([]sto
 func (s *keyStore) rotateKey(ctx context.Context) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return fmt.Errorf("make token key: %w", err)
+		return fmt.Errorf("generate token key: %w", err)
 	}
 	der, err := x509.MarshalECPrivateKey(key)
 	if err != nil {
@@ -170,7 +170,7 @@ func (s *keyStore) dropKey(ctx context.Context, id string) error {
 		case i < 0:
 			return nil, errNoKey
 		case i == 0:
-			return nil, errors.New("it signs new tokens: make another one first")
+			return nil, errors.New("it is the current signing key: create a new key first")
 		}
 		return slices.Delete(slices.Clone(p.stored), i, i+1), nil
 	})
@@ -186,7 +186,7 @@ func (s *keyStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case http.MethodDelete:
 		err = s.dropKey(r.Context(), r.URL.Query().Get("id"))
 	default:
-		http.Error(w, "only GET, POST and DELETE are known", http.StatusMethodNotAllowed)
+		http.Error(w, "only GET, POST and DELETE are supported", http.StatusMethodNotAllowed)
 		return
 	}
 	var list *parsedKeys

@@ -54,7 +54,7 @@ func (i *Issuer) RecordUses(ctx context.Context, self *rest.Config) error {
 			}
 			patch := fmt.Appendf(nil, `{"metadata":{"uid":%q,"labels":{%q:%q}}}`, s.UID, legacytoken.LastUsedLabel, legacytoken.FormatDay(time.Now()))
 			if _, err := client.Secrets(s.Namespace).Patch(ctx, s.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
-				i.keys.log.DebugContext(ctx, "use of a token not recorded", "secret", name.String(), "err", err)
+				i.keys.log.DebugContext(ctx, "cannot record the use of a token", "secret", name.String(), "err", err)
 			}
 		}
 	}

@@ -145,7 +145,7 @@ func (c *Controller) writeToken(ctx context.Context, s *corev1.Secret, account *
 	if len(token) == 0 {
 		made, err := c.mint(account, s)
 		if err != nil {
-			return fmt.Errorf("make token: %w", err)
+			return fmt.Errorf("generate token: %w", err)
 		}
 		token = []byte(made)
 	}

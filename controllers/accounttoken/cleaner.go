@@ -88,7 +88,7 @@ func (c *cleaner) cleanToken(ctx context.Context, key run.Key) (time.Duration, e
 		return lookAgain, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("read since when uses are noted: %w", err)
+		return 0, fmt.Errorf("read the start time of token tracking: %w", err)
 	}
 	due, known := CleanupTime(s, tracking.Data[legacytoken.SinceKey], c.period)
 	if left := time.Until(due); left > 0 {

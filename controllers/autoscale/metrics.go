@@ -154,7 +154,7 @@ func (c *metricsClient) fetchExternal(ctx context.Context, m autoscalingv2.Metri
 	return out, nil
 }
 
-var errNoSource = errors.New("the metric has no source, or no target")
+var errNoSource = errors.New("the metric has no source or no target")
 
 // selectorText returns a selector as a request has it; "" selects all.
 func selectorText(s *metav1.LabelSelector) (string, error) {

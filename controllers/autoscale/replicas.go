@@ -18,7 +18,7 @@ import (
 var (
 	errNoPods    = errors.New("no pods returned by selector while calculating replica count")
 	errNoSamples = errors.New("did not receive metrics for targeted pods (pods might be unready)")
-	errNoRequest = errors.New("the pods request nothing of which a percentage could be taken")
+	errNoRequest = errors.New("cannot calculate utilization: the pods have no requests for this resource")
 )
 
 // Workload is the target of an autoscaler at one moment.

@@ -16,7 +16,7 @@ import (
 // The reasons for which a signer refuses a request. Users see them in the
 // request's condition.
 var (
-	errNotPEM        = errors.New("not a certificate request in PEM form")
+	errNotPEM        = errors.New("not a PEM-encoded certificate request")
 	errOrganization  = errors.New("subject organization is not system:nodes")
 	errCommonName    = errors.New("subject common name has no prefix system:node")
 	errEmailOrURI    = errors.New("email and URI SANs are not allowed")

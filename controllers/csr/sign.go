@@ -39,7 +39,7 @@ func ChooseLifetime(expiration *int32, longest time.Duration) time.Duration {
 func (a *Authority) Sign(r *x509.CertificateRequest, want []certv1.KeyUsage, life time.Duration, now time.Time) ([]byte, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 128))
 	if err != nil {
-		return nil, fmt.Errorf("draw serial number: %w", err)
+		return nil, fmt.Errorf("generate serial number: %w", err)
 	}
 	t := &x509.Certificate{
 		SerialNumber: serial, Subject: r.Subject, DNSNames: r.DNSNames, IPAddresses: r.IPAddresses, EmailAddresses: r.EmailAddresses, URIs: r.URIs,

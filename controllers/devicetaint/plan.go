@@ -118,15 +118,15 @@ func describeRule(rule *resourcev1.DeviceTaintRule, t tally) metav1.Condition {
 	switch effect := rule.Spec.Taint.Effect; {
 	case effect == resourcev1.DeviceTaintEffectNone:
 		c.Reason = "NoEffect"
-		c.Message = fmt.Sprintf("When the rule was set it selected %d published and %d allocated device(s); NoExecute would have evicted %d pod(s).", t.published, t.allocated, t.pending)
+		c.Message = fmt.Sprintf("When the rule was set, it selected %d published and %d allocated device(s); NoExecute would have evicted %d pod(s).", t.published, t.allocated, t.pending)
 	case effect != resourcev1.DeviceTaintEffectNoExecute:
 		c.Reason, c.Message = "OtherEffect", "Only the effect NoExecute evicts pods."
 	case t.pending > 0:
-		c.Status, c.Reason, c.Message = metav1.ConditionTrue, "PodsPendingEviction", fmt.Sprintf("%d pod(s) are still to be evicted.", t.pending)
+		c.Status, c.Reason, c.Message = metav1.ConditionTrue, "PodsPendingEviction", fmt.Sprintf("%d pod(s) still need to be evicted.", t.pending)
 	case t.evicted > 0:
 		c.Reason, c.Message = "Completed", fmt.Sprintf("%d pod(s) were evicted since the controller started.", t.evicted)
 	default:
-		c.Reason, c.Message = "NotStarted", "No pod is to be evicted."
+		c.Reason, c.Message = "NotStarted", "No pods need to be evicted."
 	}
 	return c
 }

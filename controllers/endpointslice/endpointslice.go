@@ -172,7 +172,7 @@ func (c *Controller) addHintsByCPU(svc *corev1.Service, groups []Group) error {
 	}
 	if without := HintByCPU(groups, CPUByZone(nodes)); without > 0 {
 		c.kit.Recorder.Eventf(svc, nil, corev1.EventTypeWarning, "TopologyAwareHintsDisabled", "Hint",
-			"Traffic goes to all zones: the ready endpoints are not spread over at least two zones as the nodes' CPUs are")
+			"Traffic goes to all zones: the ready endpoints are not spread over at least two zones in proportion to the nodes' CPUs")
 	}
 	return nil
 }

@@ -114,7 +114,7 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	}
 	err = c.attemptToDelete(ctx, now, live)
 	if errors.Is(err, errKindNotServed) {
-		c.kit.Log.DebugContext(ctx, "object is kept, its owner cannot be looked up", "err", err)
+		c.kit.Log.DebugContext(ctx, "cannot look up the owner of an object, keeping the object", "err", err)
 		return 5 * time.Minute, nil
 	}
 	return 0, err

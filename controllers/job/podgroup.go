@@ -118,7 +118,7 @@ func (c *Controller) createPodGroup(ctx context.Context, job *batchv1.Job, w *sc
 	run.RecordEvent(c.kit.Recorder, job, group, "PodGroupCreated", "Created PodGroup: %s", group.Name)
 	if len(job.Spec.Scheduling.ResourceClaims) > 0 {
 		c.kit.Recorder.Eventf(job, group, corev1.EventTypeWarning, "GroupClaimsIgnored", "Create",
-			"spec.scheduling.resourceClaims is ignored: a pod group has no claims of its own, each pod has those of its spec")
+			"spec.scheduling.resourceClaims is ignored: a pod group has no claims of its own; each pod uses the claims in its spec")
 	}
 	return nil
 }

@@ -74,6 +74,6 @@ func (c *Controller) reportUnmet(svc *corev1.Service, got []netip.Addr, why stri
 		c.reportMissing(svc, why)
 	} else if why != "" {
 		c.kit.Recorder.Eventf(svc, nil, corev1.EventTypeWarning, "AnnotationNotCarriedOut", "EnsureLoadBalancer",
-			"The service keeps its address, because MetalLB's annotations cannot be met: %s", why)
+			"The service keeps its address, because its MetalLB annotations cannot be satisfied: %s", why)
 	}
 }

@@ -142,7 +142,7 @@ func (cl *claim) whyIngressesWin(c cluster) string {
 	for _, i := range c.ingresses {
 		if len(held) < len(wanted) || i.CreationTimestamp.Equal(&cl.svc.CreationTimestamp) {
 			return fmt.Sprintf("ports 80 and 443 of the machines are taken by the Ingress %s/%s. "+
-				"For another ingress controller, give all Ingresses an ingressClassName of its own", i.Namespace, i.Name)
+				"To use another ingress controller, set that controller's ingressClassName on all Ingresses", i.Namespace, i.Name)
 		}
 	}
 	return ""

@@ -272,6 +272,6 @@ func (c *Controller) readCluster(svc *corev1.Service, balancers []*corev1.Servic
 // reportMissing tells users why a service has no address; why is empty if it has one.
 func (c *Controller) reportMissing(svc *corev1.Service, why string) {
 	if why != "" {
-		c.kit.Recorder.Eventf(svc, nil, corev1.EventTypeWarning, "SyncLoadBalancerFailed", "EnsureLoadBalancer", "The service has no address outside of the cluster: %s", why)
+		c.kit.Recorder.Eventf(svc, nil, corev1.EventTypeWarning, "SyncLoadBalancerFailed", "EnsureLoadBalancer", "The service has no external address: %s", why)
 	}
 }

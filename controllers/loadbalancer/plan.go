@@ -59,9 +59,9 @@ func chooseAddresses(cl *claim, c cluster) (out []corev1.LoadBalancerIngress, wh
 	case cl.why != "":
 		why = cl.why
 	case svc.Spec.LoadBalancerIP != "":
-		why = fmt.Sprintf("no machine that takes its traffic has the address %s", svc.Spec.LoadBalancerIP)
+		why = fmt.Sprintf("none of the machines that accept its traffic has the address %s", svc.Spec.LoadBalancerIP)
 	case svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal:
-		why = "no machine has a ready pod of it, as externalTrafficPolicy Local wants"
+		why = "none of its pods is ready on any machine, which externalTrafficPolicy Local requires"
 	default:
 		why = "no node is ready"
 	}

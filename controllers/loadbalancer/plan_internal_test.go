@@ -69,7 +69,7 @@ func TestMachinesAreTheLoadBalancer(t *testing.T) {
 		"the one that was asked for": {svc: newService("web", 1, 80, func(s *corev1.Service) { s.Spec.LoadBalancerIP = "192.0.2.1" }), want: "192.0.2.1"},
 		"none that nobody has": {
 			svc:  newService("web", 1, 80, func(s *corev1.Service) { s.Spec.LoadBalancerIP = "192.0.2.9" }),
-			want: "no machine that takes its traffic has the address 192.0.2.9",
+			want: "none of the machines that accept its traffic has the address 192.0.2.9",
 		},
 		"an older service has the port":       {svc: newService("web", 1, 80, nil), others: []*corev1.Service{newService("old", 9, 80, nil)}, want: "port 80/TCP of the machines is taken by ns/old"},
 		"a younger one has not":               {svc: newService("web", 1, 80, nil), others: []*corev1.Service{newService("young", 0, 80, nil)}, want: "192.0.2.1 192.0.2.2"},

@@ -89,7 +89,7 @@ func allocateAsAsked(svc *corev1.Service, c poolCluster) (out []netip.Addr, why 
 	strict := svc.Spec.IPFamilyPolicy != nil && *svc.Spec.IPFamilyPolicy == corev1.IPFamilyPolicyRequireDualStack
 	switch {
 	case len(out) == 0 && why == "":
-		return nil, "it asks for addresses of a family that it does not have"
+		return nil, "it requests addresses of an IP family that is not in its ipFamilies"
 	case len(out) == 0 || strict && why != "":
 		return nil, why
 	}
@@ -161,9 +161,9 @@ func (c poolCluster) listPools(svc *corev1.Service, is4 bool, wish netip.Addr) (
 	case len(out) > 0:
 		return out, ""
 	case wish.IsValid():
-		return nil, fmt.Sprintf("no address pool for it has %s", wish)
+		return nil, fmt.Sprintf("none of the address pools available to it contains %s", wish)
 	}
-	return nil, fmt.Sprintf("no address pool for it has addresses of %s", family)
+	return nil, fmt.Sprintf("none of the address pools available to it has %s addresses", family)
 }
 
 // whyTaken returns why the service cannot have an address, "" if it can.
@@ -227,7 +227,7 @@ func whyNotShared(a, b *corev1.Service) string {
 		return "allow-shared-ip must have the same value on both"
 	}
 	if p := findSharedPort(a, b); p != nil {
-		return fmt.Sprintf("both have the port %d/%s", p.Port, p.Protocol)
+		return fmt.Sprintf("both use port %d/%s", p.Port, p.Protocol)
 	}
 	local := corev1.ServiceExternalTrafficPolicyLocal
 	haveSamePods := a.Namespace == b.Namespace && len(a.Spec.Selector) > 0 && maps.Equal(a.Spec.Selector, b.Spec.Selector)

@@ -61,10 +61,10 @@ func TestAServiceGetsAnAddressOfAPool(t *testing.T) {
 		"but not what is of no pool":            {svc: newPoolService("a", 80, nil, "192.0.2.99"), want: "192.0.2.10"},
 		"no machine's":                          {svc: newPoolService("a", 80, nil), others: []*corev1.Service{newPoolService("b", 81, nil, "192.0.2.10"), newPoolService("c", 81, nil, "192.0.2.11")}, want: "no address is free in four"},
 		"of both families":                      {svc: newPoolService("a", 80, nil), edit: both(corev1.IPFamilyPolicyPreferDualStack), want: "2001:db8:: 192.0.2.10"},
-		"both if it must have both":             {svc: newPoolService("a", 80, asks(addresspool.Annotation, "four")), edit: both(corev1.IPFamilyPolicyRequireDualStack), want: "no address pool for it has addresses of IPv6"},
+		"both if it must have both":             {svc: newPoolService("a", 80, asks(addresspool.Annotation, "four")), edit: both(corev1.IPFamilyPolicyRequireDualStack), want: "none of the address pools available to it has IPv6 addresses"},
 		"one if the pool has no others":         {svc: newPoolService("a", 80, asks(addresspool.Annotation, "four")), edit: both(corev1.IPFamilyPolicyPreferDualStack), want: "192.0.2.10"},
 		"of the pool that it names":             {svc: newPoolService("a", 80, asks(addresspool.Annotation, "named")), want: "198.51.100.1"},
-		"not of one for others":                 {svc: newPoolService("a", 80, asks(addresspool.Annotation, "theirs")), want: "no address pool for it has addresses of IPv4"},
+		"not of one for others":                 {svc: newPoolService("a", 80, asks(addresspool.Annotation, "theirs")), want: "none of the address pools available to it has IPv4 addresses"},
 		"not of one that does not exist":        {svc: newPoolService("a", 80, asks(addresspool.Annotation, "none")), want: "there is no address pool none"},
 		"the address that it names":             {svc: newPoolService("a", 80, asks(addresspool.AddressesAnnotation, "198.51.100.0"), "192.0.2.10"), want: "198.51.100.0"},
 		"one of each family that it names":      {svc: newPoolService("a", 80, asks(addresspool.AddressesAnnotation, "192.0.2.12, 2001:db8::7")), edit: both(corev1.IPFamilyPolicyPreferDualStack), want: "2001:db8::7 192.0.2.12"},
@@ -74,7 +74,7 @@ func TestAServiceGetsAnAddressOfAPool(t *testing.T) {
 		"which two of one port cannot":          {svc: newPoolService("a", 80, shares), others: []*corev1.Service{newPoolService("b", 80, shares, "192.0.2.10")}, want: "192.0.2.11"},
 		"the older keeps what two have":         {svc: newPoolService("a", 80, nil, "192.0.2.10"), others: []*corev1.Service{newPoolService("b", 80, nil, "192.0.2.10")}, want: "192.0.2.10"},
 		"and the younger gets another":          {svc: newPoolService("b", 80, nil, "192.0.2.10"), others: []*corev1.Service{newPoolService("a", 80, nil, "192.0.2.10")}, want: "192.0.2.11"},
-		"nothing for what is no address at all": {svc: newPoolService("a", 80, asks(addresspool.AddressesAnnotation, "web")), want: `it asks for "web", which is no address`},
+		"nothing for what is no address at all": {svc: newPoolService("a", 80, asks(addresspool.AddressesAnnotation, "web")), want: `it requests "web", which is not an IP address`},
 	} {
 		t.Run(rule, func(t *testing.T) {
 			t.Parallel()

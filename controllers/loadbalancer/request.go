@@ -44,7 +44,7 @@ func readRequest(svc *corev1.Service, pools []addresspool.Pool) (r request) {
 		return err == nil && !slices.ContainsFunc(wishes, func(a netip.Addr) bool {
 			return !slices.ContainsFunc(pools, func(p addresspool.Pool) bool { return p.Contains(a) && p.Serves(svc.Namespace) })
 		})
-	}, "that has")
+	}, "that contains")
 	return r
 }
 
@@ -68,10 +68,10 @@ func parseWishes(text string) ([]netip.Addr, error) {
 	for one := range strings.SplitSeq(text, ",") {
 		a, err := netip.ParseAddr(strings.TrimSpace(one))
 		if err != nil {
-			return nil, fmt.Errorf("it asks for %q, which is no address", one)
+			return nil, fmt.Errorf("it requests %q, which is not an IP address", one)
 		}
 		if slices.ContainsFunc(out, func(b netip.Addr) bool { return a.Is4() == b.Is4() }) {
-			return nil, fmt.Errorf("it asks for two addresses of one family: %s", text)
+			return nil, fmt.Errorf("it requests two addresses of the same IP family: %s", text)
 		}
 		out = append(out, a)
 	}
@@ -93,16 +93,16 @@ func listIneffective(svc *corev1.Service, pools []addresspool.Pool) []string {
 		case !slices.Contains(addresspool.MetalLBPrefixes(), prefix+"/") || svc.Annotations[key] == "":
 		case name == "ip-allocated-from-pool": // MetalLB's own note, which asks for nothing
 		case meanings[key] == "":
-			notes = append(notes, key+" has no effect: of MetalLB's annotations loadBalancerIPs, address-pool and allow-shared-ip are read")
+			notes = append(notes, key+" has no effect: the only supported MetalLB annotations are loadBalancerIPs, address-pool and allow-shared-ip")
 		default:
 			if first, value := addresspool.FindAnnotation(svc, meanings[key]); value != svc.Annotations[key] {
-				notes = append(notes, fmt.Sprintf("%s has no effect: %s comes first", key, first))
+				notes = append(notes, fmt.Sprintf("%s has no effect: %s takes precedence", key, first))
 			}
 		}
 	}
 	key, _ := addresspool.FindAnnotation(svc, addresspool.AddressesAnnotation)
 	if field := svc.Spec.LoadBalancerIP; key != addresspool.AddressesAnnotation && r.addresses != "" && field != "" && field != r.addresses {
-		notes = append(notes, fmt.Sprintf("spec.loadBalancerIP has no effect: %s comes first", key))
+		notes = append(notes, fmt.Sprintf("spec.loadBalancerIP has no effect: %s takes precedence", key))
 	}
 	return notes
 }

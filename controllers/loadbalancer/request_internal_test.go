@@ -51,7 +51,7 @@ func TestMetalLBsAnnotationsChooseAddresses(t *testing.T) {
 			{"the address that it names", "loadBalancerIPs=198.51.100.7", nil, pools, "198.51.100.7"},
 			{"also if it has another", "loadBalancerIPs=203.0.113.9", []string{"198.51.100.1"}, pools, "203.0.113.9"},
 			{"of the pool that it names", "address-pool=named", nil, pools, "203.0.113.8"},
-			{"none for an address of no pool", "loadBalancerIPs=203.0.113.99", nil, pools, "no address pool for it has 203.0.113.99"},
+			{"none for an address of no pool", "loadBalancerIPs=203.0.113.99", nil, pools, "none of the address pools available to it contains 203.0.113.99"},
 			{"none of another pool", "address-pool=inner", nil, pools, "there is no address pool inner"},
 			{"one that is served stays so", "address-pool=inner", []string{"198.51.100.4"}, pools, "198.51.100.4"},
 			{"also at the machines", "loadBalancerIPs=203.0.113.99", []string{"203.0.113.200"}, pools[1:], "machines"},
@@ -101,7 +101,7 @@ func TestServicesShareAnAddressByMetalLBsRules(t *testing.T) {
 		"not other pods":             {func(a, _ *corev1.Service) { a.Spec.Selector = annotate("app=web") }, needsSamePods},
 		"nor those of another place": {func(a, _ *corev1.Service) { a.Namespace = "other" }, needsSamePods},
 		"nor without selectors":      {func(a, b *corev1.Service) { a.Spec.Selector, b.Spec.Selector = nil, nil }, needsSamePods},
-		"not one port":               {func(a, b *corev1.Service) { a.Spec.Ports = b.Spec.Ports }, taken + "both have the port 53/TCP"},
+		"not one port":               {func(a, b *corev1.Service) { a.Spec.Ports = b.Spec.Ports }, taken + "both use port 53/TCP"},
 		"not against the holder":     {func(_, b *corev1.Service) { b.Annotations = nil }, taken + "allow-shared-ip must have the same value on both"},
 	} {
 		a := newPoolService("a", 53, annotate("metallb.io/loadBalancerIPs=198.51.100.7 metallb.io/allow-shared-ip=dns"))
@@ -120,10 +120,10 @@ func TestServicesShareAnAddressByMetalLBsRules(t *testing.T) {
 func TestAnAnnotationOfMetalLBWithoutEffectGetsOneEvent(t *testing.T) {
 	for annotations, want := range map[string]string{
 		"metallb.io/loadBalancerIPs=198.51.100.1 metallb.io/allow-shared-ip=a metallb.io/ip-allocated-from-pool=x other.io/a=b": "",
-		"metallb.io/loadBalancerIP=198.51.100.1":                         "metallb.io/loadBalancerIP has no effect: of MetalLB's",
-		"metallb.io/loadBalancerIPs=203.0.113.1":                         `loadBalancerIPs has no effect: create an AddressPool for this namespace that has "203.0.113.1"`,
+		"metallb.io/loadBalancerIP=198.51.100.1":                         "metallb.io/loadBalancerIP has no effect: the only supported MetalLB annotations",
+		"metallb.io/loadBalancerIPs=203.0.113.1":                         `loadBalancerIPs has no effect: create an AddressPool for this namespace that contains "203.0.113.1"`,
 		"metallb.universe.tf/address-pool=inner":                         `address-pool has no effect: create an AddressPool for this namespace with the name "inner"`,
-		"metallb.io/address-pool=all metallb.universe.tf/address-pool=b": "metallb.universe.tf/address-pool has no effect: metallb.io/address-pool comes first",
+		"metallb.io/address-pool=all metallb.universe.tf/address-pool=b": "metallb.universe.tf/address-pool has no effect: metallb.io/address-pool takes precedence",
 	} {
 		client, recorder := fakeapi.New(t), events.NewFakeRecorder(9)
 		core, pools := informers.NewSharedInformerFactory(client, 0).Core().V1(), cache.NewIndexer(cache.MetaNamespaceKeyFunc, nil)

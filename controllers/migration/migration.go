@@ -87,14 +87,14 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 		}
 		m = m.DeepCopy()
 		m.Status.ResourceVersion = first.ResourceVersion
-		if m, err = c.writeCondition(ctx, m, migrationv1.MigrationRunning, "MigrationRunning", "Objects are written anew"); err != nil {
+		if m, err = c.writeCondition(ctx, m, migrationv1.MigrationRunning, "MigrationRunning", "Objects are being rewritten"); err != nil {
 			return 0, err
 		}
 	}
 	count, err := c.rewriteObjects(ctx, gvr)
 	switch {
 	case err == nil:
-		_, err = c.writeCondition(ctx, m, migrationv1.MigrationSucceeded, "StorageVersionMigrationSucceeded", fmt.Sprintf("Migration completed, %d objects were there", count))
+		_, err = c.writeCondition(ctx, m, migrationv1.MigrationSucceeded, "StorageVersionMigrationSucceeded", fmt.Sprintf("Migration completed, %d objects processed", count))
 		return 0, err
 	case ctx.Err() != nil || isTransient(err):
 		return 0, err

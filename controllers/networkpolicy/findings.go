@@ -129,7 +129,7 @@ func (c *cluster) explainPods(namespace string, s *metav1.LabelSelector) string 
 		return ""
 	}
 	if has(selector.Matches, true) {
-		return "the pods with " + selector.String() + " are on their machine's own network, where no policy selects them"
+		return "the pods with " + selector.String() + " use the host network, so no policy applies to them"
 	}
 	conditions, _ := selector.Requirements()
 	for _, one := range conditions {

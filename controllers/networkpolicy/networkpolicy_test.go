@@ -78,7 +78,7 @@ func TestAPolicySaysByWhatItSelectsNothing(t *testing.T) {
 		`podSelector: {matchLabels: {app: web}}`:                              "",
 		`podSelector: {matchLabels: {app: web, tier: frnot}}`:                 "podSelector: no pod in namespace shop has tier=frnot",
 		`podSelector: {matchLabels: {app: web, tier: back}}`:                  "podSelector: no pod in namespace shop has all of app=web,tier=back",
-		`podSelector: {matchLabels: {app: agent}}`:                            "podSelector: the pods with app=agent are on their machine's own network, where no policy selects them",
+		`podSelector: {matchLabels: {app: agent}}`:                            "podSelector: the pods with app=agent use the host network, so no policy applies to them",
 		`ingress: [{from: [{podSelector: {matchLabels: {app: probe}}}]}]`:     "ingress[0].from[0]: no pod in namespace shop has app=probe",
 		`egress: [{}, {to: [{namespaceSelector: {matchLabels: {a: b}}}]}]`:    "egress[1].to[0]: no namespace has a=b",
 		`egress: [{to: [{podSelector: {matchLabels: {k8s-app: kube-dns}}}]}]`: "",

@@ -64,7 +64,7 @@ func (c *Controller) observeGroups(ctx context.Context) []plan.Group {
 		owners[source] = cmp.Or(owners[source], g.Name)
 		switch fresh[i] = c.inventories[g.UID]; {
 		case owners[source] != g.Name:
-			fresh[i] = inventory{problem: "its machines are those of the older group " + owners[source]}
+			fresh[i] = inventory{problem: "its machines already belong to the older group " + owners[source]}
 		case time.Since(fresh[i].at) >= busyPeriod-leastPause || fresh[i].nodes != nodes || len(groups[i].Results) > 0 || g.Generation != g.Status.ObservedGeneration:
 			slots <- struct{}{}
 			asking.Go(func() {
@@ -220,7 +220,7 @@ func (c *Controller) makeCall(ctx context.Context, batch []*call) error {
 	case isResizer:
 		return resizer.Grow(ctx, int32(len(batch)))
 	case len(batch) > 1:
-		return fmt.Errorf("provider %s has changed its kind during the call", g.Spec.Provider)
+		return fmt.Errorf("provider %s changed its kind during the call", g.Spec.Provider)
 	}
 	return c.createMachine(ctx, p, g, m.Name)
 }

@@ -68,7 +68,7 @@ func (c *Controller) fenceNode(ctx context.Context, node *corev1.Node, peers []m
 		}
 		l = loss{revision: revision, seen: time.Now()}
 		c.noteLoss(node.Name, l)
-		c.kit.Log.InfoContext(ctx, "node is lost, its guard ends the pods that must not run twice", "node", node.Name, "within", fencing.LossWait(d))
+		c.kit.Log.InfoContext(ctx, "node is lost, its guard stops the pods that must not run twice", "node", node.Name, "within", fencing.LossWait(d))
 	}
 	if left := fencing.LossWait(d) - time.Since(l.seen); left > 0 {
 		return Lost, left, nil
@@ -148,7 +148,7 @@ func (c *Controller) replaceFenced(ctx context.Context, node *corev1.Node, pod *
 		return err
 	}
 	c.kit.Recorder.Eventf(pod, nil, corev1.EventTypeWarning, "Fenced", "Replacing",
-		"Node %s is lost, and its guard has ended this pod by now: it is made anew elsewhere", node.Name)
+		"Node %s is lost, and its guard has stopped this pod by now: it will be recreated on another node", node.Name)
 	err = c.kit.Client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64), Preconditions: &metav1.Preconditions{UID: &pod.UID, ResourceVersion: &pod.ResourceVersion},
 	})
@@ -160,6 +160,6 @@ func (c *Controller) replaceFenced(ctx context.Context, node *corev1.Node, pod *
 	}
 	// One with finalizers is still there: a Job counts it when it reads that it has failed.
 	return pods.FinalStatus{
-		Failed: true, Reason: "DeletionByTaintManager", Message: "Taint manager: its node is lost, and its guard has ended the pod",
+		Failed: true, Reason: "DeletionByTaintManager", Message: "Taint manager: its node is lost, and its guard has stopped the pod",
 	}.Write(ctx, c.kit.Client.CoreV1(), pod)
 }

@@ -35,7 +35,7 @@ func (s store) Live(ctx context.Context, namespace, name string) (metav1.Object,
 func (s store) WriteStatus(ctx context.Context, set runtime.Object, status appsv1.ReplicaSetStatus) error {
 	rs, ok := set.(*appsv1.ReplicaSet)
 	if !ok {
-		return fmt.Errorf("write status: %T is no ReplicaSet", set)
+		return fmt.Errorf("write status: %T is not a ReplicaSet", set)
 	}
 	up := rs.DeepCopy()
 	up.Status = status

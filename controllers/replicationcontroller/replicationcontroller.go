@@ -90,7 +90,7 @@ func (s store) Live(ctx context.Context, namespace, name string) (metav1.Object,
 func (s store) WriteStatus(ctx context.Context, set runtime.Object, status appsv1.ReplicaSetStatus) error {
 	rc, ok := set.(*corev1.ReplicationController)
 	if !ok {
-		return fmt.Errorf("write status: %T is no ReplicationController", set)
+		return fmt.Errorf("write status: %T is not a ReplicationController", set)
 	}
 	up := rc.DeepCopy()
 	up.Status = StatusOf(status)

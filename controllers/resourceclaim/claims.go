@@ -122,7 +122,7 @@ func (c *controller) releaseClaim(ctx context.Context, claim *resourcev1.Resourc
 			claim.Status.Allocation = nil
 		}
 		if claim, err = api.UpdateStatus(ctx, claim, metav1.UpdateOptions{}); err != nil {
-			return fmt.Errorf("end reservations: %w", err)
+			return fmt.Errorf("release reservations: %w", err)
 		}
 	}
 	if !free {
@@ -148,7 +148,7 @@ func (c *controller) deleteIfOwnerIsDone(ctx context.Context, claim *resourcev1.
 	}
 	err = c.kit.Client.ResourceV1().ResourceClaims(claim.Namespace).Delete(ctx, claim.Name, *metav1.NewPreconditionDeleteOptions(string(claim.UID)))
 	if err != nil {
-		return fmt.Errorf("delete claim of a pod that has ended: %w", err)
+		return fmt.Errorf("delete claim of a terminated pod: %w", err)
 	}
 	return nil
 }

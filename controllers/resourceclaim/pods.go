@@ -133,7 +133,7 @@ func (c *controller) reconcilePod(ctx context.Context, key run.Key) (time.Durati
 			if errors.Is(err, errNoTemplate) { // its creation brings the pod back
 				return 0, nil
 			}
-			return 0, fmt.Errorf("make claim for %s: %w", entry.Name, err)
+			return 0, fmt.Errorf("create claim for %s: %w", entry.Name, err)
 		}
 		if name != "" {
 			made = append(made, corev1.PodResourceClaimStatus{Name: entry.Name, ResourceClaimName: &name})

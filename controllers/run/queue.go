@@ -178,7 +178,7 @@ func (q *queue) requeueKey(ctx context.Context, key Key, after time.Duration, er
 	case ctx.Err() != nil:
 	case panicked:
 		if q.crashes.recordPanic(key, q.resourceVersion(key)) {
-			q.cfg.Log.ErrorContext(ctx, "reconcile panicked too often, the object is left alone until it changes", "controller", q.c.Name, "key", key.String(), "err", err)
+			q.cfg.Log.ErrorContext(ctx, "reconcile panicked too often, skipping the object until it changes", "controller", q.c.Name, "key", key.String(), "err", err)
 			q.reportParked(key)
 			return
 		}
@@ -237,5 +237,5 @@ func (q *queue) reportParked(key Key) {
 		return
 	}
 	q.c.Recorder.Eventf(obj, nil, corev1.EventTypeWarning, "Parked", "Reconcile",
-		"The %s controller crashed on this object %d times and leaves it alone until it changes", q.c.Name, q.cfg.CrashBudget)
+		"The %s controller crashed on this object %d times and skips it until it changes", q.c.Name, q.cfg.CrashBudget)
 }

@@ -142,7 +142,7 @@ func (l *Loop) Run(ctx context.Context, fence role.Fence, progress func()) error
 	if l.cfg.MinRevision != nil {
 		rev = l.cfg.MinRevision(fence)
 	}
-	l.cfg.Log.InfoContext(ctx, "controllers start", "fence", fence.String(), "controllers", len(l.cfg.Controllers))
+	l.cfg.Log.InfoContext(ctx, "starting controllers", "fence", fence.String(), "controllers", len(l.cfg.Controllers))
 	for i := range l.cfg.Controllers {
 		q := newQueue(&l.cfg, &l.cfg.Controllers[i], p, l.metrics)
 		g.Go(func() error { return q.run(gctx, rev) })
@@ -177,14 +177,14 @@ func (q *queue) waitForInformers(ctx context.Context, rev uint64) bool {
 			synced = time.Now()
 		}
 		if !synced.IsZero() && time.Since(synced) > CatchUp {
-			q.cfg.Log.DebugContext(ctx, "controller starts without having seen the revision", "controller", q.c.Name, "revision", rev)
+			q.cfg.Log.DebugContext(ctx, "starting controller before its informers have reached the revision", "controller", q.c.Name, "revision", rev)
 			break
 		}
 		select {
 		case <-ctx.Done():
 			return false
 		case <-slow.C:
-			q.cfg.Log.WarnContext(ctx, "controller waits for its informers", "controller", q.c.Name, "revision", rev)
+			q.cfg.Log.WarnContext(ctx, "controller is waiting for its informers", "controller", q.c.Name, "revision", rev)
 		case <-tick.C:
 		}
 	}

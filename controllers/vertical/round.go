@@ -206,7 +206,7 @@ func (r *round) warnOfConflicts(selected []*corev1.Pod) {
 		r.recordWarning("AmbiguousTarget", "the pods get their resources from the older VerticalPodAutoscaler "+first.Name)
 	}
 	if selected[0].Spec.Resources != nil {
-		r.recordWarning("PodLevelResources", "pods that have spec.resources are left as they are")
+		r.recordWarning("PodLevelResources", "pods that have spec.resources are left unchanged")
 	}
 	all, _ := r.horizontal.HorizontalPodAutoscalers(r.namespace).List(labels.Everything()) // a lister over a store never fails
 	controlled, target := vertical.PolicyOf(r.vpa, selected[0].Spec.Containers[0].Name).Resources(), r.vpa.Spec.TargetRef
@@ -214,8 +214,8 @@ func (r *round) warnOfConflicts(selected []*corev1.Pod) {
 		if h.Spec.ScaleTargetRef.Kind == target.Kind && h.Spec.ScaleTargetRef.Name == target.Name && slices.ContainsFunc(h.Spec.Metrics, func(m autoscalingv2.MetricSpec) bool {
 			return m.Resource != nil && m.Resource.Target.AverageUtilization != nil && slices.Contains(controlled, m.Resource.Name)
 		}) {
-			r.recordWarning("ConflictingAutoscaler", "HorizontalPodAutoscaler "+h.Name+" goes by a percentage of requests that this one changes: "+
-				"give that an averageValue, or this other controlledResources")
+			r.recordWarning("ConflictingAutoscaler", "HorizontalPodAutoscaler "+h.Name+" scales on a percentage of the requests that this autoscaler changes: "+
+				"use an averageValue target there, or change controlledResources here")
 			return
 		}
 	}

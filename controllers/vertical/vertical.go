@@ -191,7 +191,7 @@ func (c *Controller) reconcile(ctx context.Context, key run.Key) (time.Duration,
 	}
 	if theirs != nil {
 		r.kept.history = nil // its checkpoints will be newer
-		r.recordEvent(corev1.EventTypeNormal, "Yielded", "the mesh's own autoscaler leaves it to Deployment "+theirs.Namespace+"/"+theirs.Name)
+		r.recordEvent(corev1.EventTypeNormal, "Yielded", "the built-in vertical autoscaler leaves this object to Deployment "+theirs.Namespace+"/"+theirs.Name)
 		return samplePeriod, nil
 	}
 	if r.isFirst = r.kept.targets == "" && vertical.Check(v) == nil; r.isFirst {

@@ -136,7 +136,7 @@ func planUnboundClaim(claim *corev1.PersistentVolumeClaim, volumes []*corev1.Per
 	case class == nil:
 		p.Reason, p.Message, p.Warning = "ProvisioningFailed", fmt.Sprintf("storageclass.storage.k8s.io %q not found", name), true
 	case class.Provisioner == noProvisioner:
-		p.Reason, p.Message = "FailedBinding", "no persistent volumes available for this claim and its storage class makes none"
+		p.Reason, p.Message = "FailedBinding", "no persistent volumes available for this claim and its storage class does not provision any"
 	default:
 		p.Provision = class.Provisioner
 		p.Reason = "ExternalProvisioning"

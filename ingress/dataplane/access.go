@@ -16,7 +16,7 @@ func (h *handler) admitRequest(w http.ResponseWriter, r *http.Request, c *call) 
 		if c.Owner.Kind != route.KindIngress {
 			status = http.StatusInternalServerError // as the Gateway API has it
 		}
-		refuseRequest(w, r, "the "+c.Owner.Kind+" lets nobody in: "+a.Closed, status)
+		refuseRequest(w, r, "the "+c.Owner.Kind+" denies all requests: "+a.Closed, status)
 		return nil, false
 	}
 	refused, needsLogin := a.JudgeAddress(c.visit.Client)

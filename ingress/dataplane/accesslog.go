@@ -104,7 +104,7 @@ func (q *lineQueue) writeLines(ctx context.Context, to io.Writer, log *slog.Logg
 			}
 			if q.dropped.Swap(false) && time.Since(warned) > warnAgainAfter {
 				warned = time.Now()
-				log.WarnContext(ctx, "lines of the access log are lost: its disk is too slow")
+				log.WarnContext(ctx, "access log lines were dropped: the disk is too slow")
 			}
 		}
 	}

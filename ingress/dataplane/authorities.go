@@ -38,7 +38,7 @@ type parsedAuthorities struct {
 func (c *authorityCache) findAuthorities(name types.NamespacedName) (*authorities, error) {
 	secret := c.secrets.Secret(name)
 	if secret == nil {
-		return nil, errors.New("the Secret with the authorities of its host's clients cannot be read")
+		return nil, errors.New("the Secret with the client CAs for its host cannot be read")
 	}
 	found, _ := c.known.Load(name)
 	p, ok := found.(*parsedAuthorities)
@@ -52,7 +52,7 @@ func (c *authorityCache) findAuthorities(name types.NamespacedName) (*authoritie
 func parseAuthorities(secret *corev1.Secret) (*authorities, error) {
 	a := &authorities{pool: x509.NewCertPool(), revoked: map[revocation]bool{}, expires: map[string]time.Time{}}
 	if !a.pool.AppendCertsFromPEM(secret.Data["ca.crt"]) {
-		return nil, errors.New(`the Secret with the authorities of its clients has no certificate in "ca.crt"`)
+		return nil, errors.New(`the Secret with its client CAs has no certificate in "ca.crt"`)
 	}
 	text, has := secret.Data["ca.crl"]
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -67,7 +67,7 @@ func parseAuthorities(secret *corev1.Secret) (*authorities, error) {
 		}
 	}
 	if has && len(a.expires) == 0 {
-		return nil, errors.New(`"ca.crl" has no list of revocations in PEM`)
+		return nil, errors.New(`"ca.crl" contains no PEM-encoded revocation list`)
 	}
 	return a, nil
 }

@@ -24,8 +24,8 @@ const maxAuthHeader = 8 * maxHeader
 
 var (
 	errNoAuthRule = errors.New("no Ingress of the same host serves it")
-	errAuthDots   = errors.New(`its path has ".."`)
-	errAuthHeader = errors.New("the headers for it are too large")
+	errAuthDots   = errors.New(`its path contains ".."`)
+	errAuthHeader = errors.New("its request headers are too large")
 )
 
 // verdict is the answer of an auth-url. As an http.ResponseWriter it drops the body.
@@ -52,7 +52,7 @@ func (*verdict) Write(p []byte) (int, error) { return len(p), nil }
 func (h *handler) checkWithServer(w http.ResponseWriter, r *http.Request, c *call) bool {
 	a := c.Options.Access.Server
 	if r.Header.Get("X-Sent-From") == route.SentFrom { // it could go round for ever
-		refuseRequest(w, r, "the Ingress lets nobody in: an auth-url leads to an Ingress that has one", http.StatusInternalServerError)
+		refuseRequest(w, r, "the Ingress denies all requests: an auth-url points to an Ingress that has an auth-url itself", http.StatusInternalServerError)
 		return false
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), cmp.Or(c.Options.Timeout, authTimeout))
@@ -60,7 +60,7 @@ func (h *handler) checkWithServer(w http.ResponseWriter, r *http.Request, c *cal
 	v, err := h.askServer(ctx, c)
 	if err != nil {
 		h.log.DebugContext(ctx, "auth-url failed", "ingress", c.Owner.String(), "err", err)
-		refuseRequest(w, r, "the Ingress lets nobody in: its auth-url cannot be asked", http.StatusInternalServerError)
+		refuseRequest(w, r, "the Ingress denies all requests: its auth-url cannot be reached", http.StatusInternalServerError)
 		return false
 	}
 	if v.status/100 == 2 {
@@ -82,7 +82,7 @@ func (h *handler) checkWithServer(w http.ResponseWriter, r *http.Request, c *cal
 		w.Header()["Www-Authenticate"] = v.header["Www-Authenticate"]
 		refuseRequest(w, r, http.StatusText(v.status), v.status)
 	default:
-		refuseRequest(w, r, fmt.Sprintf("the Ingress lets nobody in: its auth-url answers with status %d", v.status), http.StatusInternalServerError)
+		refuseRequest(w, r, fmt.Sprintf("the Ingress denies all requests: its auth-url returned status %d", v.status), http.StatusInternalServerError)
 	}
 	return false
 }

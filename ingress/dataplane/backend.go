@@ -17,7 +17,7 @@ import (
 )
 
 // errNoEndpoint says that no pod of the service takes requests now.
-var errNoEndpoint = errors.New("no pod of the service is ready")
+var errNoEndpoint = errors.New("the service has no ready pods")
 
 // backends asks the pods of services. A pod that takes no connection, or whose machine is dead, is
 // passed over for the next one: what is sent to it has not begun.

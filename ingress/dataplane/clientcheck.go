@@ -17,7 +17,7 @@ import (
 // verifyAgainAfter is how long a connection's certificate is not verified again, unless its authorities change.
 const verifyAgainAfter = time.Minute
 
-var errNoCertificate = errors.New("the client has shown no certificate")
+var errNoCertificate = errors.New("the client did not present a certificate")
 
 // verification is what came of a connection's certificate.
 type verification struct {
@@ -49,7 +49,7 @@ func (h *handler) checkCertificate(w http.ResponseWriter, r *http.Request, c *ca
 	}
 	by, err := h.authorities.findAuthorities(check.Secret)
 	if err != nil {
-		refuseRequest(w, r, "the Ingress lets nobody in: "+err.Error(), http.StatusServiceUnavailable)
+		refuseRequest(w, r, "the Ingress denies all requests: "+err.Error(), http.StatusServiceUnavailable)
 		return false
 	}
 	g := findGreeting(r)

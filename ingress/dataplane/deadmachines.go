@@ -14,10 +14,10 @@ import (
 )
 
 // errMachineDied says that a request was sent to a pod whose machine has died since.
-var errMachineDied = errors.New("the machine of the pod has died")
+var errMachineDied = errors.New("the pod's machine is down")
 
 // errDeadline says that a request has taken longer than its rule allows.
-var errDeadline = errors.New("the request has taken too long")
+var errDeadline = errors.New("the request timed out")
 
 // call is a request on its way, or a connection, with the rule by which it is served. That of a
 // request is a value of its context.

@@ -73,18 +73,18 @@ func (h *handler) serveRequest(w http.ResponseWriter, r *http.Request, port *ser
 		defer h.logRequest(rec, r, c, time.Now())
 	}
 	if !known {
-		refuseRequest(w, r, "X-Forwarded-For has something else than addresses", http.StatusBadRequest)
+		refuseRequest(w, r, "X-Forwarded-For must contain only IP addresses", http.StatusBadRequest)
 		return
 	}
 	if c.table = findTable(w, r, port.Port, c.visit.Host); c.table == nil {
 		return
 	}
 	if c.Rule = c.table.Find(c.visit.Host, r); c.Rule == nil {
-		refuseRequest(w, r, "no Ingress or route leads "+c.visit.Host+r.URL.Path+" anywhere", http.StatusNotFound)
+		refuseRequest(w, r, "no Ingress or route matches "+c.visit.Host+r.URL.Path, http.StatusNotFound)
 		return
 	}
 	if fault := port.settings.Proxies.Fault; fault != "" && c.Options.Access.ListsAddresses() {
-		refuseRequest(w, r, "the Ingress lets nobody in: "+fault, http.StatusServiceUnavailable)
+		refuseRequest(w, r, "the Ingress denies all requests: "+fault, http.StatusServiceUnavailable)
 		return
 	}
 	if c.Owner.Kind == route.KindIngress {
@@ -136,12 +136,12 @@ func (h *handler) serveRule(w http.ResponseWriter, r *http.Request, c *call) {
 		return
 	}
 	if c.target = c.FindTarget(c.visit, c.backend); c.target == nil {
-		refuseRequest(w, r, `the rewritten path has ".."`, http.StatusBadRequest)
+		refuseRequest(w, r, `the rewritten path contains ".."`, http.StatusBadRequest)
 		return
 	}
 	if limit := c.Options.MaxBody; limit > 0 {
 		if r.ContentLength > limit {
-			refuseRequest(w, r, fmt.Sprintf("the request has more than %d bytes", limit), http.StatusRequestEntityTooLarge)
+			refuseRequest(w, r, fmt.Sprintf("the request is larger than %d bytes", limit), http.StatusRequestEntityTooLarge)
 			return
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, limit)
@@ -158,16 +158,16 @@ func (h *handler) serveRule(w http.ResponseWriter, r *http.Request, c *call) {
 func findTable(w http.ResponseWriter, r *http.Request, port *route.Port, host string) *route.Table {
 	switch l := port.FindListener(host); {
 	case r.URL.Opaque != "": // as "x:http://host/path": rules would see no path, and the pod that one
-		refuseRequest(w, r, "the request's target is no path", http.StatusBadRequest)
+		refuseRequest(w, r, "the request target is not a path", http.StatusBadRequest)
 	case !isHost(r.Host):
-		refuseRequest(w, r, "the request's host is no name or address with an optional port", http.StatusBadRequest)
+		refuseRequest(w, r, "the request's host is not a valid name or address with an optional port", http.StatusBadRequest)
 	case l == nil || l.Closed:
 		refuseRequest(w, r, "no listener serves "+host, http.StatusNotFound)
 	case r.TLS != nil && (l != port.FindListener(r.TLS.ServerName) || l.Protocol != route.HTTPS): // RFC 9110, 7.4
 		refuseRequest(w, r, "the connection was made for another host", http.StatusMisdirectedRequest)
 	case r.TLS != nil && l.ClientAuth == tls.RequireAndVerifyClientCert && len(r.TLS.VerifiedChains) == 0:
 		w.Header().Set("Connection", "close")
-		refuseRequest(w, r, "the connection was made before a client certificate was needed", http.StatusMisdirectedRequest)
+		refuseRequest(w, r, "the connection was opened before a client certificate became required", http.StatusMisdirectedRequest)
 	default:
 		return l.Table
 	}
@@ -205,7 +205,7 @@ func answerWithoutPod(w http.ResponseWriter, r *http.Request, c *call) bool {
 	case c.backend.Service.Name != "":
 		return false
 	default:
-		refuseRequest(w, r, "the route has no backend that can be used", http.StatusInternalServerError)
+		refuseRequest(w, r, "the route has no usable backend", http.StatusInternalServerError)
 	}
 	return true
 }

@@ -41,12 +41,12 @@ func newRequestCounts() *requestCounts {
 	return &requestCounts{
 		shares: pairShares{byNamespace: map[string]map[countedPair]bool{}},
 		ingresses: requestMetrics{
-			requests: count("nginx_ingress_controller_requests", "Requests that Ingresses led to pods, by the class of the answer's status, such as 2xx.", ofIngress),
-			duration: measure("nginx_ingress_controller_request_duration_seconds", "Time from a request's headers to the end of the answer.", ofIngress),
+			requests: count("nginx_ingress_controller_requests", "Requests that Ingresses forwarded to pods, by response status class, such as 2xx.", ofIngress),
+			duration: measure("nginx_ingress_controller_request_duration_seconds", "Time from receiving the request headers to the end of the response.", ofIngress),
 		},
 		routes: requestMetrics{
-			requests: count("skein_gateway_requests_total", "Requests that routes led to pods, by the class of the answer's status, such as 2xx.", ofRoute),
-			duration: measure("skein_gateway_request_duration_seconds", "Time from a request's headers to the end of the answer.", ofRoute),
+			requests: count("skein_gateway_requests_total", "Requests that routes forwarded to pods, by response status class, such as 2xx.", ofRoute),
+			duration: measure("skein_gateway_request_duration_seconds", "Time from receiving the request headers to the end of the response.", ofRoute),
 		},
 	}
 }
@@ -93,8 +93,8 @@ func (loads) Describe(chan<- *prometheus.Desc) {}
 // Collect implements prometheus.Collector.
 func (all loads) Collect(ch chan<- prometheus.Metric) {
 	labels := []string{"namespace", "service"}
-	requests := prometheus.NewDesc("skein_ingress_backend_requests_total", "Requests and connections that Ingresses and routes have led to a Service, whether it has pods or not.", labels, nil)
-	active := prometheus.NewDesc("skein_ingress_backend_active_requests", "Requests and connections that Ingresses and routes have led to a Service, and that have not ended.", labels, nil)
+	requests := prometheus.NewDesc("skein_ingress_backend_requests_total", "Requests and connections that Ingresses and routes directed to a Service, whether or not it has pods.", labels, nil)
+	active := prometheus.NewDesc("skein_ingress_backend_active_requests", "Requests and connections in flight from Ingresses and routes to a Service.", labels, nil)
 	for service, l := range all {
 		ch <- prometheus.MustNewConstMetric(requests, prometheus.CounterValue, float64(l.requests.Load()), service.Namespace, service.Name)
 		ch <- prometheus.MustNewConstMetric(active, prometheus.GaugeValue, float64(l.active.Load()), service.Namespace, service.Name)

@@ -181,7 +181,7 @@ func (s *server) findPort(key feed.PortKey) (*servedPort, error) {
 		}
 	}
 	if port.Port == nil {
-		return nil, fmt.Errorf("port %d of %s: no object asks for it", key.Number, key.Owner)
+		return nil, fmt.Errorf("port %d of %s: no object uses it", key.Number, key.Owner)
 	}
 	port.targets = s.targets
 	return &port, nil

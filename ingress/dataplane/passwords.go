@@ -42,14 +42,14 @@ type userList struct {
 func (k *doorkeeper) letIn(w http.ResponseWriter, r *http.Request, a *route.Access) bool {
 	secret := k.secrets.Secret(a.Users)
 	if secret == nil {
-		refuseRequest(w, r, "the Ingress lets nobody in: the Secret with its users cannot be read", http.StatusServiceUnavailable)
+		refuseRequest(w, r, "the Ingress denies all requests: the Secret with its users cannot be read", http.StatusServiceUnavailable)
 		return false
 	}
 	name, password, asked := r.BasicAuth()
 	if asked {
 		var err error
 		if asked, err = k.checkPassword(r.Context(), secret, a.UsersAreKeys, name, password); err != nil {
-			refuseRequest(w, r, "the Ingress lets nobody in: "+err.Error(), http.StatusServiceUnavailable)
+			refuseRequest(w, r, "the Ingress denies all requests: "+err.Error(), http.StatusServiceUnavailable)
 			return false
 		}
 	}
@@ -146,7 +146,7 @@ func readUsers(secret *corev1.Secret, usersAreKeys bool) (*htpasswd.File, error)
 		return nil, fmt.Errorf("read users: %w", err)
 	}
 	if costly {
-		return nil, fmt.Errorf("a password's hash costs too much: at most %d with bcrypt, %d rounds with SHA", maxBcryptCost, maxSHARounds)
+		return nil, fmt.Errorf("a password hash is too expensive: the maximum is cost %d for bcrypt and %d rounds for SHA", maxBcryptCost, maxSHARounds)
 	}
 	return users, nil
 }

@@ -21,7 +21,7 @@ const (
 	maxProxyLine   = 107                      // bytes of version 1
 )
 
-var errNoProxyHeader = errors.New("it does not begin with a header of the PROXY protocol")
+var errNoProxyHeader = errors.New("it does not begin with a PROXY protocol header")
 
 // proxied is a connection with the addresses that a proxy has seen.
 type proxied struct {

@@ -13,7 +13,7 @@ import (
 )
 
 // errSilent is why a request ends whose backend has said nothing for too long.
-var errSilent = errors.New("the pod has said nothing for too long")
+var errSilent = errors.New("timed out waiting for the pod to respond")
 
 // silence ends a request when its backend takes nothing, or says nothing, for so long. Time in which the
 // client is waited for does not count, nor how long all takes: downloads and streams may last.

@@ -131,7 +131,7 @@ func (s *server) openStreams(ctx context.Context, files []*os.File, sock *socket
 func (s *server) serveConn(ctx context.Context, conn net.Conn, port *servedPort, serve func(net.Conn)) {
 	client, err := acceptProxy(ctx, conn, &port.settings.Proxies)
 	if err != nil {
-		s.log.DebugContext(ctx, "connection of a proxy failed", "proxy", conn.RemoteAddr(), "err", err)
+		s.log.DebugContext(ctx, "connection from a proxy failed", "proxy", conn.RemoteAddr(), "err", err)
 		_ = conn.Close() // nothing is lost
 		return
 	}

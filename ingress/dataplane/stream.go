@@ -76,7 +76,7 @@ func (b *backends) dialPod(ctx context.Context, end context.CancelCauseFunc, s s
 	limited, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	if err := secure.HandshakeContext(limited); err != nil {
-		return nil, errors.Join(fmt.Errorf("greet pod: %w", err), conn.Close())
+		return nil, errors.Join(fmt.Errorf("TLS handshake with pod: %w", err), conn.Close())
 	}
 	return secure, nil
 }

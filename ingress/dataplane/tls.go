@@ -13,7 +13,7 @@ import (
 
 var (
 	errNoListener  = errors.New("no listener serves that host")
-	errPassthrough = errors.New("the handshake is a pod's")
+	errPassthrough = errors.New("the handshake is passed through to a pod")
 )
 
 // greeting is a client's connection during the TLS handshake. It keeps what the client has sent until

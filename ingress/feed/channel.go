@@ -33,7 +33,7 @@ type Channel struct {
 func NewChannel() (*Channel, *os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make channel: %w", err)
+		return nil, nil, fmt.Errorf("create channel: %w", err)
 	}
 	other := os.NewFile(uintptr(pair[1]), "channel")
 	c, err := OpenChannel(os.NewFile(uintptr(pair[0]), "channel"))
@@ -50,7 +50,7 @@ func OpenChannel(f *os.File) (*Channel, error) {
 	conn, err := net.FileConn(f)
 	local, ok := conn.(*net.UnixConn)
 	if !ok {
-		return nil, fmt.Errorf("open channel: %w", cmp.Or(err, errors.New("it is no Unix socket")))
+		return nil, fmt.Errorf("open channel: %w", cmp.Or(err, errors.New("it is not a Unix socket")))
 	}
 	return &Channel{conn: local, trusted: true}, nil
 }

@@ -73,22 +73,22 @@ func (r Refusal) Error() string { return string(r) }
 // would reach what listens for it alone, and pass the NetworkPolicies of others. So one leads out
 // of the cluster, or to pods that any pod of its namespace could ask as well.
 const (
-	ErrInside    Refusal = "it may name a Service in full, as web.shop.svc.cluster.local, or lead out of the cluster: to no address of a pod, a Service or a machine"
-	ErrIsolated  Refusal = "of another namespace's Service it leads to pods alone that no NetworkPolicy isolates and that are not on their machine's own network. Make the Ingress in that namespace"
-	ErrDatagrams Refusal = "no UDPRoute leads to one: machines trust some datagrams for coming from a peer"
-	ErrLent      Refusal = "the client certificate of a Gateway is shown to one only if it is of the Gateway's namespace"
+	ErrInside    Refusal = "it must be the full name of a Service, such as web.shop.svc.cluster.local, or point outside the cluster; addresses of pods, Services and machines are not allowed"
+	ErrIsolated  Refusal = "for a Service in another namespace, it can only reach pods that no NetworkPolicy isolates and that do not use the host network. Create the Ingress in that namespace"
+	ErrDatagrams Refusal = "a UDPRoute cannot use such a Service, because machines trust some datagrams that come from a peer"
+	ErrLent      Refusal = "a Gateway presents its client certificate to such a Service only if both are in the same namespace"
 )
 
 // ErrForeign is that of a backend whose EndpointSlices were written by hand, and would lead past a NetworkPolicy.
-const ErrForeign Refusal = "its endpoints are pods of another namespace that a NetworkPolicy isolates, or addresses that may lead to such: " +
-	"of Services, node ports, host ports or unknown pods. Make the Ingress or the route in the namespace of the pods"
+const ErrForeign Refusal = "its endpoints are pods in another namespace that a NetworkPolicy isolates, or addresses that may reach such pods " +
+	"(Services, node ports, host ports or unknown pods). Create the Ingress or route in the pods' namespace"
 
 // ErrStranger is that of a backend whose auth-url is served by an Ingress that could be an impostor's.
-const ErrStranger Refusal = "an Ingress of another namespace serves its auth-url. If that is the login server's, list that namespace in the annotation " +
-	route.LoginNamespacesAnnotation + " of this Ingress, or let auth-url name the Service"
+const ErrStranger Refusal = "an Ingress in another namespace serves its auth-url. If that is the login server's namespace, list it in the annotation " +
+	route.LoginNamespacesAnnotation + " of this Ingress, or point auth-url at the Service"
 
 // ErrTooMany is that of a backend whose namespace has used up its share of endpoints.
-const ErrTooMany Refusal = "the backends of its namespace have too many endpoints, counted for each port that a rule names"
+const ErrTooMany Refusal = "the backends in its namespace have too many endpoints, counted once for each port that a rule uses"
 
 // PortKey names a port as clients know it.
 type PortKey struct {

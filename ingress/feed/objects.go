@@ -148,7 +148,7 @@ const maxKey = 2500
 func parsePair(chain, key []byte) (*tls.Certificate, error) {
 	for block, rest := pem.Decode(key); block != nil; block, rest = pem.Decode(rest) {
 		if strings.HasSuffix(block.Type, "PRIVATE KEY") && len(block.Bytes) > maxKey {
-			return nil, errors.New("its key is larger than one of RSA with 4096 bits")
+			return nil, errors.New("its key is larger than a 4096-bit RSA key")
 		}
 	}
 	cert, err := tls.X509KeyPair(chain, key)

@@ -96,10 +96,10 @@ func (t *translator) chooseListeners(r anyRoute, p *parent, ref gatewayv1.Parent
 			!t.allowsNamespace(valueOr(allowed.From, string(gatewayv1.NamespacesFromSame)), allowed.Selector, p.namespace, r.obj.GetNamespace())
 	})
 	if len(all) == 0 {
-		return nil, newFault(gatewayv1.RouteReasonNotAllowedByListeners, "no such listener of %s %s allows a %s of namespace %s", p.kind, ref.Name, r.kind, r.obj.GetNamespace())
+		return nil, newFault(gatewayv1.RouteReasonNotAllowedByListeners, "no matching listener of %s %s allows a %s from namespace %s", p.kind, ref.Name, r.kind, r.obj.GetNamespace())
 	}
 	if all = slices.DeleteFunc(all, func(l *listener) bool { return len(listHostnames(r, l)) == 0 }); len(all) == 0 {
-		return nil, newFault(gatewayv1.RouteReasonNoMatchingListenerHostname, "no such listener of %s %s is for one of the route's hostnames", p.kind, ref.Name)
+		return nil, newFault(gatewayv1.RouteReasonNoMatchingListenerHostname, "no matching listener of %s %s accepts any of the route's hostnames", p.kind, ref.Name)
 	}
 	return all, nil
 }

@@ -64,7 +64,7 @@ func (b *ruleBuilder) resolveBackend(ref gatewayv1.BackendObjectReference) route
 // checkService returns the name of a backend's port, or why it cannot be used.
 func (b *ruleBuilder) checkService(from referrer, to reference, number int32) (string, *fault) {
 	if to.group != "" || to.kind != "Service" {
-		return "", newFault(gatewayv1.RouteReasonInvalidKind, "%s %s of group %q is no Service", to.kind, to.Name, to.group)
+		return "", newFault(gatewayv1.RouteReasonInvalidKind, "%s %s of group %q is not a Service", to.kind, to.Name, to.group)
 	}
 	if f := b.checkGrant(from, to); f != nil {
 		return "", f
@@ -74,7 +74,7 @@ func (b *ruleBuilder) checkService(from referrer, to reference, number int32) (s
 		return "", newFault(gatewayv1.RouteReasonBackendNotFound, "there is no Service %s", to.NamespacedName)
 	}
 	if ingressclass.IsManaged(svc) {
-		return "", newFault(gatewayv1.RouteReasonInvalidKind, "Service %s is that of a Gateway: requests could go round for ever", to.NamespacedName)
+		return "", newFault(gatewayv1.RouteReasonInvalidKind, "Service %s belongs to a Gateway: requests could loop forever", to.NamespacedName)
 	}
 	protocol := corev1.ProtocolTCP
 	if b.route.kind == kindUDPRoute {
@@ -82,7 +82,7 @@ func (b *ruleBuilder) checkService(from referrer, to reference, number int32) (s
 	}
 	external := svc.Spec.Type == corev1.ServiceTypeExternalName
 	if external && protocol == corev1.ProtocolUDP {
-		return "", newFault(gatewayv1.RouteReasonUnsupportedProtocol, "Service %s is of type ExternalName, to which no UDPRoute leads", to.NamespacedName)
+		return "", newFault(gatewayv1.RouteReasonUnsupportedProtocol, "Service %s is of type ExternalName, which a UDPRoute cannot use", to.NamespacedName)
 	}
 	for _, p := range svc.Spec.Ports {
 		if p.Port == number && cmp.Or(p.Protocol, corev1.ProtocolTCP) == protocol {
@@ -124,7 +124,7 @@ func (b *ruleBuilder) addFilter(to *route.Filters, f gatewayv1.HTTPRouteFilter) 
 	case f.CORS != nil:
 		to.CORS = readCORS(f.CORS)
 	default:
-		b.unresolved = cmp.Or(b.unresolved, newFault(gatewayv1.RouteReasonInvalidKind, "filters of type %s are not carried out: their requests fail", f.Type))
+		b.unresolved = cmp.Or(b.unresolved, newFault(gatewayv1.RouteReasonInvalidKind, "filters of type %s are not supported: requests that match them fail", f.Type))
 		return false
 	}
 	return true

@@ -66,7 +66,7 @@ func (t *translator) addGateway(obj *gatewayv1.Gateway) *gateway {
 		return nil
 	}
 	if i := obj.Spec.Infrastructure; i != nil && i.ParametersRef != nil {
-		g.refused = newFault(gatewayv1.GatewayReasonInvalidParameters, "it has a parametersRef, and %s takes none", Controller)
+		g.refused = newFault(gatewayv1.GatewayReasonInvalidParameters, "it has a parametersRef, which %s does not support", Controller)
 	}
 	if route.NamesProxies(obj) {
 		g.out.Proxies = route.ReadProxies(kindGateway, obj)
@@ -79,7 +79,7 @@ func (t *translator) addGateway(obj *gatewayv1.Gateway) *gateway {
 		ip, err := netip.ParseAddr(a.Value)
 		switch {
 		case valueOr(a.Type, string(gatewayv1.IPAddressType)) != string(gatewayv1.IPAddressType) || a.Value != "" && err != nil:
-			g.refused = newFault(gatewayv1.GatewayReasonUnsupportedAddress, "%q is no address of type IPAddress", a.Value)
+			g.refused = newFault(gatewayv1.GatewayReasonUnsupportedAddress, "%q is not an address of type IPAddress", a.Value)
 		case a.Value != "":
 			g.out.Addresses = append(g.out.Addresses, ip.String())
 		}
@@ -189,9 +189,9 @@ func (t *translator) readAddresses(g *gateway) (out []gatewayv1.GatewayStatusAdd
 	svc, name := t.Service(g.out.Service), g.out.Service.Name
 	switch {
 	case svc == nil:
-		return nil, newFault(gatewayv1.GatewayReasonAddressNotAssigned, "its Service %s is not made yet; events of the Gateway tell if that fails", name)
+		return nil, newFault(gatewayv1.GatewayReasonAddressNotAssigned, "its Service %s has not been created yet; if that fails, the Gateway's events show why", name)
 	case !g.ownsService(svc):
-		return nil, newFault(gatewayv1.GatewayReasonNoResources, "it needs a Service with the name %s, which another one has", name)
+		return nil, newFault(gatewayv1.GatewayReasonNoResources, "it needs a Service named %s, but that name is already taken", name)
 	}
 	const most = 16 // as the API has it
 	lacks := slices.Clone(g.out.Addresses)
@@ -207,10 +207,10 @@ func (t *translator) readAddresses(g *gateway) (out []gatewayv1.GatewayStatusAdd
 	}
 	switch {
 	case len(lacks) > 0:
-		missing = newFault(gatewayv1.GatewayReasonAddressNotUsable, "its Service %s has not got %s; the events of that Service tell why", name, strings.Join(lacks, ", "))
+		missing = newFault(gatewayv1.GatewayReasonAddressNotUsable, "its Service %s was not assigned %s; see that Service's events", name, strings.Join(lacks, ", "))
 	case len(out) == 0:
 		missing = newFault(gatewayv1.GatewayReasonAddressNotAssigned,
-			"its Service %s has no address; the events of that Service tell why. Gateways with the same port need an AddressPool", name)
+			"its Service %s has no address; see that Service's events. Gateways that use the same port need an AddressPool", name)
 	}
 	return out, missing
 }
@@ -218,7 +218,7 @@ func (t *translator) readAddresses(g *gateway) (out []gatewayv1.GatewayStatusAdd
 func warnOfFallback(all []*listener) *fault {
 	for _, l := range all {
 		if l.out.ClientAuth == tls.RequestClientCert {
-			return newFault(gatewayv1.GatewayReasonConfigurationChanged, "listener %s lets clients in that have no valid certificate", l.spec.Name)
+			return newFault(gatewayv1.GatewayReasonConfigurationChanged, "listener %s accepts clients without a valid certificate", l.spec.Name)
 		}
 	}
 	return nil

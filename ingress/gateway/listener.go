@@ -67,10 +67,10 @@ func (l *listener) differsInProtocol(other *listener) bool {
 
 func findConflict(l *listener, others []*listener) *fault {
 	if i := slices.IndexFunc(others, l.differsInProtocol); i >= 0 {
-		return newFault(gatewayv1.ListenerReasonProtocolConflict, "another listener has port %d for %s", l.spec.Port, others[i].spec.Protocol)
+		return newFault(gatewayv1.ListenerReasonProtocolConflict, "another listener uses port %d for %s", l.spec.Port, others[i].spec.Protocol)
 	}
 	if slices.ContainsFunc(others, func(o *listener) bool { return l.sharesPort(o) && o.out.Hostname == l.out.Hostname }) {
-		return newFault(gatewayv1.ListenerReasonHostnameConflict, "another listener has port %d for the same host name", l.spec.Port)
+		return newFault(gatewayv1.ListenerReasonHostnameConflict, "another listener uses port %d for the same hostname", l.spec.Port)
 	}
 	return nil
 }
@@ -87,7 +87,7 @@ func (t *translator) readListener(p *parent, spec gatewayv1.Listener) *listener 
 	case gatewayv1.UDPProtocolType:
 		l.kinds = []string{kindUDPRoute}
 	default:
-		l.refused = newFault(gatewayv1.ListenerReasonUnsupportedProtocol, "protocol %s is none of HTTP, HTTPS, TLS, TCP and UDP", spec.Protocol)
+		l.refused = newFault(gatewayv1.ListenerReasonUnsupportedProtocol, "protocol %s is not supported: use HTTP, HTTPS, TLS, TCP or UDP", spec.Protocol)
 		return l
 	}
 	l.out.Protocol = route.Protocol(spec.Protocol)
@@ -113,7 +113,7 @@ func (l *listener) restrictKinds() {
 	l.kinds = nil
 	for _, k := range l.spec.AllowedRoutes.Kinds {
 		if valueOr(k.Group, gatewayv1.GroupName) != gatewayv1.GroupName || !slices.Contains(possible, string(k.Kind)) {
-			l.unresolved = newFault(gatewayv1.ListenerReasonInvalidRouteKinds, "protocol %s takes %s, not %s", l.spec.Protocol, strings.Join(possible, " and "), k.Kind)
+			l.unresolved = newFault(gatewayv1.ListenerReasonInvalidRouteKinds, "protocol %s supports %s, not %s", l.spec.Protocol, strings.Join(possible, " and "), k.Kind)
 		} else if !slices.Contains(l.kinds, string(k.Kind)) {
 			l.kinds = append(l.kinds, string(k.Kind))
 		}
@@ -123,7 +123,7 @@ func (l *listener) restrictKinds() {
 func (t *translator) readCertificates(l *listener, from referrer) {
 	config := cmp.Or(l.spec.TLS, &gatewayv1.ListenerTLSConfig{})
 	if len(config.Options) > 0 { // they may ask for more safety than there is
-		l.refused = newFault(gatewayv1.ListenerReasonUnsupportedValue, "%s knows no tls.options", Controller)
+		l.refused = newFault(gatewayv1.ListenerReasonUnsupportedValue, "%s does not support tls.options", Controller)
 	}
 	var first *fault
 	for _, ref := range config.CertificateRefs {
@@ -159,7 +159,7 @@ func (t *translator) readClientAuth(l *listener, g *gateway) {
 	a := t.readAuthorities(g.own.referrer, refs, string(gatewayv1.ListenerReasonInvalidCACertificateKind))
 	l.unresolved = cmp.Or(a.unresolved, l.unresolved)
 	if a.pool == nil {
-		l.refused = newFault(gatewayv1.ListenerReasonNoValidCACertificate, "no client could be verified: none of the caCertificateRefs has a certificate")
+		l.refused = newFault(gatewayv1.ListenerReasonNoValidCACertificate, "clients cannot be verified: none of the caCertificateRefs contains a certificate")
 	}
 	l.out.ClientCAs, l.out.ClientAuth = a.pool, tls.RequireAndVerifyClientCert
 	if validation.Mode == gatewayv1.AllowInsecureFallback {
@@ -199,7 +199,7 @@ func summarizeListeners(all []*listener) (refused, unserved, unresolved *fault) 
 		unserved = newFault(gatewayv1.GatewayReasonListenersNotValid, "none of its listeners can be served")
 	}
 	if names := list(func(l *listener) bool { return l.unresolved != nil }); names != "" {
-		unresolved = newFault(gatewayv1.GatewayReasonListenersNotResolved, "references of these listeners do not resolve: %s", names)
+		unresolved = newFault(gatewayv1.GatewayReasonListenersNotResolved, "these listeners have unresolved references: %s", names)
 	}
 	return refused, unserved, unresolved
 }
@@ -234,7 +234,7 @@ func findOverlap(l *listener, others []*listener) *fault {
 	if l.out.Protocol.HasTLS() && l.conflict == nil && slices.ContainsFunc(others, func(o *listener) bool {
 		return l.sharesPort(o) && intersect(l.out.Hostname, o.out.Hostname)
 	}) {
-		return newFault(gatewayv1.ListenerReasonOverlappingHostnames, "its host name overlaps with that of another listener; a request on that one's connection is answered with 421")
+		return newFault(gatewayv1.ListenerReasonOverlappingHostnames, "its hostname overlaps with another listener's; requests for it on that listener's connections get status 421")
 	}
 	return nil
 }

@@ -48,11 +48,11 @@ func (t *translator) addPolicy(obj *gatewayv1.BackendTLSPolicy) *policy {
 	p.tls.Key = describeGeneration(obj) + "/" + a.digest
 	switch known := valueOr(v.WellKnownCACertificates, ""); {
 	case len(obj.Spec.Options) > 0:
-		p.refused = newFault(gatewayv1.PolicyReasonInvalid, "%s knows no options", Controller)
+		p.refused = newFault(gatewayv1.PolicyReasonInvalid, "%s does not support options", Controller)
 	case len(refs) > 0 && a.pool == nil:
-		p.refused = newFault(gatewayv1.BackendTLSPolicyReasonNoValidCACertificate, "none of the caCertificateRefs has a certificate")
+		p.refused = newFault(gatewayv1.BackendTLSPolicyReasonNoValidCACertificate, "none of the caCertificateRefs contains a certificate")
 	case len(refs) == 0 && known != string(gatewayv1.WellKnownCACertificatesSystem):
-		p.refused = newFault(gatewayv1.PolicyReasonInvalid, "wellKnownCACertificates %q are not known", known)
+		p.refused = newFault(gatewayv1.PolicyReasonInvalid, "wellKnownCACertificates %q is not supported", known)
 	}
 	for _, ref := range obj.Spec.TargetRefs {
 		if ref.Group != "" || ref.Kind != "Service" {

@@ -41,7 +41,7 @@ func (t *translator) checkGrant(from referrer, to reference) *fault {
 func (t *translator) readCertificate(from referrer, ref gatewayv1.SecretObjectReference, reason string) (*tls.Certificate, *fault) {
 	to := reference{valueOr(ref.Group, ""), valueOr(ref.Kind, "Secret"), types.NamespacedName{Namespace: valueOr(ref.Namespace, from.namespace), Name: string(ref.Name)}}
 	if to.group != "" || to.kind != "Secret" {
-		return nil, newFault(reason, "%s %s of group %q is no Secret", to.kind, to.Name, to.group)
+		return nil, newFault(reason, "%s %s of group %q is not a Secret", to.kind, to.Name, to.group)
 	}
 	if f := t.checkGrant(from, to); f != nil {
 		return nil, f
@@ -95,7 +95,7 @@ func (t *translator) readAuthorities(from referrer, refs []reference, wrongKind 
 	for _, to := range refs {
 		f := t.checkGrant(from, to)
 		if to.group != "" || to.kind != "ConfigMap" {
-			f = newFault(wrongKind, "%s %s of group %q is no ConfigMap", to.kind, to.Name, to.group)
+			f = newFault(wrongKind, "%s %s of group %q is not a ConfigMap", to.kind, to.Name, to.group)
 		}
 		if f != nil {
 			a.unresolved = cmp.Or(a.unresolved, f)
@@ -104,7 +104,7 @@ func (t *translator) readAuthorities(from referrer, refs []reference, wrongKind 
 		b := t.readBundle(to.NamespacedName)
 		if size += b.size; len(b.certs) == 0 || size > maxAuthorities {
 			a.unresolved = cmp.Or(a.unresolved, newFault(gatewayv1.ListenerReasonInvalidCACertificateRef,
-				"there is no ConfigMap %s with a certificate in its key %s, or all together have more than %d bytes", to.NamespacedName, authoritiesKey, maxAuthorities))
+				"there is no ConfigMap %s with a certificate in its key %s, or the certificates exceed %d bytes in total", to.NamespacedName, authoritiesKey, maxAuthorities))
 			continue
 		}
 		a.pool, a.digest = cmp.Or(a.pool, x509.NewCertPool()), a.digest+b.digest

@@ -44,7 +44,7 @@ func (b *ruleBuilder) buildRules() (out []*route.Rule) {
 func (b *ruleBuilder) buildRule(spec gatewayv1.HTTPRouteRule) (out []*route.Rule, err error) {
 	closed := slices.ContainsFunc(spec.Filters, isUnknownFilter) // it may be what keeps strangers out: no other rule gets its requests
 	if !closed && (spec.Retry != nil || spec.SessionPersistence != nil) {
-		return nil, errors.New("retry and sessionPersistence, of the experimental channel, are not carried out")
+		return nil, errors.New("retry and sessionPersistence (experimental channel) are not supported")
 	}
 	obj := b.route.obj
 	rule := route.Rule{
@@ -52,7 +52,7 @@ func (b *ruleBuilder) buildRule(spec gatewayv1.HTTPRouteRule) (out []*route.Rule
 		Backends: b.buildBackends(spec),
 	}
 	if closed {
-		rule.Options.Access.Closed = "it has a filter that is not carried out here"
+		rule.Options.Access.Closed = "it has an unsupported filter"
 	}
 	if b.route.kind == kindGRPCRoute {
 		rule.Options.Protocol = "GRPC"
@@ -135,7 +135,7 @@ func (b *ruleBuilder) readPath(m gatewayv1.HTTPPathMatch) (out route.Path, err e
 	case gatewayv1.PathMatchPathPrefix:
 		return route.Path{Text: strings.TrimSuffix(value, "/")}, nil
 	default:
-		return out, fmt.Errorf("paths of type %s are not known", kind)
+		return out, fmt.Errorf("paths of type %s are not supported", kind)
 	}
 }
 
@@ -148,7 +148,7 @@ func (b *ruleBuilder) addField(all []route.Field, name, kind, value string) (_ [
 	case kind == string(gatewayv1.HeaderMatchRegularExpression):
 		f.Pattern, err = b.compileWhole(value)
 	case kind != string(gatewayv1.HeaderMatchExact):
-		err = fmt.Errorf("matches of type %s are not known", kind)
+		err = fmt.Errorf("matches of type %s are not supported", kind)
 	}
 	return append(all, f), err
 }

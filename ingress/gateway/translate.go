@@ -151,7 +151,7 @@ func (t *translator) addClass(c *gatewayv1.GatewayClass) {
 
 func checkClass(c *gatewayv1.GatewayClass) *fault {
 	if c.Spec.ParametersRef != nil {
-		return newFault(gatewayv1.GatewayClassReasonInvalidParameters, "class %s has a parametersRef, and %s takes none", c.Name, Controller)
+		return newFault(gatewayv1.GatewayClassReasonInvalidParameters, "class %s has a parametersRef, which %s does not support", c.Name, Controller)
 	}
 	return nil
 }

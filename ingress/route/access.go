@@ -46,7 +46,7 @@ func readAccess(i *networkingv1.Ingress) (a Access, closing []fault) {
 	closing = slices.Concat(a.readAddresses(i), a.readUsers(i), g.faults)
 	for _, key := range listForeign(i) {
 		if restrictsAccess(key, i.Annotations[key], forcesHTTPS) {
-			closing = append(closing, fault{key, "is not carried out here"})
+			closing = append(closing, fault{key, "is not supported"})
 		}
 	}
 	if closing = slices.DeleteFunc(closing, func(f fault) bool { return waived[f.key] }); len(closing) > 0 {
@@ -72,9 +72,9 @@ func (a *Access) readAddresses(i *networkingv1.Ingress) (faults []fault) {
 		text, has := i.Annotations[key]
 		ranges, err := readRanges(text)
 		if err != nil {
-			faults = append(faults, fault{key, "is not understood: " + err.Error()})
+			faults = append(faults, fault{key, "is invalid: " + err.Error()})
 		} else if has && len(ranges) == 0 { // as a template makes it of empty values
-			faults = append(faults, fault{key, "has no address"})
+			faults = append(faults, fault{key, "contains no address"})
 		}
 		if len(ranges) > 0 { // allowlist takes the place of its old name
 			*list.to = ranges

@@ -50,16 +50,16 @@ func (g *guardReader) readAuthServer() *AuthServer {
 	}
 	a := &AuthServer{namespaces: splitList(g.ingress.Annotations[LoginNamespacesAnnotation])}
 	if a.Backend.Service.Namespace = g.ingress.Namespace; !a.readURL(text) {
-		g.noteFault("auth-url", "is no URL of HTTP or HTTPS whose host is a name or $host, with variables that are known here")
+		g.noteFault("auth-url", "must be an HTTP or HTTPS URL whose host is a name or $host, and may use only supported variables")
 		return nil
 	}
 	method, _ := g.readText("auth-method")
 	if a.Method = cmp.Or(method, http.MethodGet); !slices.Contains(strings.Fields("GET HEAD POST PUT PATCH DELETE OPTIONS TRACE"), a.Method) {
-		g.noteFault("auth-method", "is no method")
+		g.noteFault("auth-method", "is not an HTTP method")
 	}
 	passed, _ := g.readText("auth-response-headers")
 	if a.Passed = splitList(passed); len(a.Passed) > maxAuthHeaders || slices.ContainsFunc(a.Passed, isNoHeader) {
-		g.noteFault("auth-response-headers", "is no list of up to "+strconv.Itoa(maxAuthHeaders)+" headers")
+		g.noteFault("auth-response-headers", "must be a list of at most "+strconv.Itoa(maxAuthHeaders)+" headers")
 		a.Passed = nil
 	}
 	param, _ := g.readText("auth-signin-redirect-param")
@@ -117,7 +117,7 @@ func (g *guardReader) readAuthSnippet() (out []Field) {
 	tokens := slices.DeleteFunc(regexp.MustCompile(nginxToken).FindAllString(text, -1), func(token string) bool { return token[0] == '#' })
 	for words := range slices.Chunk(tokens, 4) {
 		if len(words) < 4 || words[0] != "proxy_set_header" || words[3] != ";" || isNoHeader(strings.Trim(words[1], `"'`)) || !canExpand(words[2]) || len(out) == maxAuthHeaders {
-			g.noteFault("auth-snippet", "has more than proxy_set_header with variables that are known here")
+			g.noteFault("auth-snippet", "may contain only proxy_set_header with supported variables")
 			return nil
 		}
 		out = append(out, Field{Name: http.CanonicalHeaderKey(strings.Trim(words[1], `"'`)), Value: strings.Trim(words[2], `"'`)})

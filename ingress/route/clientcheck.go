@@ -55,16 +55,16 @@ func (g *guardReader) readClientCheck(waived map[string]bool) *ClientCheck {
 		if waived[annotationPrefix+"auth-tls-secret"] {
 			return nil
 		}
-		g.noteFault("auth-tls-secret", "names no Secret of this namespace")
+		g.noteFault("auth-tls-secret", "does not refer to a Secret in this namespace")
 	}
 	if verify, has := g.readText("auth-tls-verify-client"); slices.Contains([]Verify{VerifyOn, VerifyOptional, VerifyNoCA, VerifyOff}, Verify(verify)) {
 		c.Verify = Verify(verify)
 	} else if has {
-		g.noteFault("auth-tls-verify-client", "is none of on, off, optional and optional_no_ca")
+		g.noteFault("auth-tls-verify-client", "must be on, off, optional or optional_no_ca")
 	}
 	if pattern, has := g.readText("auth-tls-match-cn"); has {
 		if c.Subject, _ = new(Patterns).Compile(pattern); c.Subject == nil || !strings.HasPrefix(pattern, "CN=") {
-			g.noteFault("auth-tls-match-cn", "is no regular expression that begins with CN=")
+			g.noteFault("auth-tls-match-cn", "must be a regular expression that begins with CN=")
 		}
 	}
 	if page := g.readTemplate("auth-tls-error-page"); isAbsolute(page) { // else isUnderstood tells

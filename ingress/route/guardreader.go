@@ -43,7 +43,7 @@ func (g *guardReader) readNumber(name string, otherwise int) int {
 		return int(n)
 	}
 	if has {
-		g.noteFault(name, "is no number")
+		g.noteFault(name, "is not a number")
 	}
 	return otherwise
 }
@@ -61,7 +61,7 @@ func (g *guardReader) readFlag(name string) bool {
 func (g *guardReader) readTemplate(name string) string {
 	text, _ := g.readText(name)
 	if !canExpand(text) {
-		g.noteFault(name, "has a variable that is not known here, or too many")
+		g.noteFault(name, "uses an unsupported variable, or too many variables")
 	}
 	return text
 }

@@ -79,7 +79,7 @@ func (t *Table) closeHosts(all []*networkingv1.Ingress) {
 	for _, i := range all {
 		if key := findClosingServerSnippet(i); key != "" {
 			for _, host := range listHosts(i) {
-				closed[site{host, i.Namespace}] = "annotation " + key + " of Ingress " + i.Name + ", which has the same host, is not carried out here"
+				closed[site{host, i.Namespace}] = "annotation " + key + " of Ingress " + i.Name + ", which has the same host, is not supported"
 			}
 		}
 	}

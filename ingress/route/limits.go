@@ -28,7 +28,7 @@ func (g *guardReader) readLimits() Limits {
 	for _, name := range []string{"limit-whitelist", "limit-allowlist"} {
 		ranges, err := readRanges(readText(g.ingress, name))
 		if err != nil {
-			g.noteFault(name, "is not understood: "+err.Error())
+			g.noteFault(name, "is invalid: "+err.Error())
 		}
 		if len(ranges) > 0 { // allowlist takes the place of its old name
 			l.Exempt = ranges

@@ -109,7 +109,7 @@ func ListClosed(i *networkingv1.Ingress) (out []string) {
 		out = append(out, "annotation "+f.key+" "+f.why)
 	}
 	if len(out) > 0 {
-		out[len(out)-1] += ". To serve it all the same, and unprotected, list these names in the annotation " + serveWithoutAnnotation
+		out[len(out)-1] += ". To serve it anyway, without this protection, list these names in the annotation " + serveWithoutAnnotation
 	} else if a := readOptions(i).Access; a.Closed != "" && readCanary(i) == nil {
 		out = []string{a.Closed}
 	}
@@ -128,12 +128,12 @@ func ListUnserved(i *networkingv1.Ingress) (out []string) {
 			if _, err := readPath(p, regex.holdFor(r.Host, i.Namespace), &patterns); err != nil {
 				out = append(out, r.Host+p.Path+" "+err.Error())
 			} else if p.Backend.Service == nil {
-				out = append(out, r.Host+p.Path+" has a backend that is no Service")
+				out = append(out, r.Host+p.Path+" has a backend that is not a Service")
 			}
 		}
 	}
 	if b := i.Spec.DefaultBackend; b != nil && b.Service == nil {
-		out = append(out, "the default backend is no Service")
+		out = append(out, "the default backend is not a Service")
 	}
 	return out
 }
@@ -150,7 +150,7 @@ func readOptions(i *networkingv1.Ingress) Options {
 		o.AppRoot = get("app-root")
 	}
 	if strings.Count(get("rewrite-target"), "$") > maxVariables {
-		o.Access.Closed = fmt.Sprintf("its rewrite-target names more than %d groups", maxVariables)
+		o.Access.Closed = fmt.Sprintf("its rewrite-target refers to more than %d groups", maxVariables)
 	}
 	if size, err := units.RAMInBytes(get("proxy-body-size")); err == nil {
 		o.MaxBody = size

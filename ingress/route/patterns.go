@@ -14,7 +14,7 @@ const (
 	maxInstructions = 1 << 14 // of all in one object
 )
 
-var errTooLarge = errors.New("is too large, or one too many of its object")
+var errTooLarge = errors.New("is too large, or its object has too many regular expressions")
 
 // Patterns compiles the regular expressions of one object. Its zero value is ready for use.
 type Patterns struct {
@@ -33,7 +33,7 @@ func (p *Patterns) Compile(expression string) (*regexp.Regexp, error) {
 	tree, err := syntax.Parse(expression, syntax.Perl)
 	if err != nil {
 		p.used += len(expression)
-		return nil, fmt.Errorf("is no regular expression of Go's: %w", err)
+		return nil, fmt.Errorf("is not a valid Go regular expression: %w", err)
 	}
 	if p.used += estimateSize(tree); p.used > maxInstructions {
 		return nil, errTooLarge

@@ -41,7 +41,7 @@ func ReadProxies(kind string, obj metav1.Object) Proxies {
 	case hasProtocol && !ok:
 		return Proxies{Fault: "annotation " + proxyProtocolAnnotation + of + " is neither true nor false"}
 	case (hasList || protocol) && len(trusted) == 0:
-		return Proxies{Fault: "annotation " + trustedProxiesAnnotation + of + " must list addresses or ranges, with commas between them"}
+		return Proxies{Fault: "annotation " + trustedProxiesAnnotation + of + " must be a comma-separated list of addresses or CIDRs"}
 	}
 	return Proxies{Trusted: trusted, Protocol: protocol}
 }

@@ -57,7 +57,7 @@ func ListUnusedSettings(own, ofPorts *networkingv1.IngressClass, portsName strin
 	}
 	for _, key := range []string{hstsAnnotation, LoginNamespacesAnnotation} {
 		if own != nil && own.Annotations[key] != "" && own.Annotations[key] != holding[key] {
-			out = append(out, key+" of IngressClass "+own.Name+" (for the machines' ports, move it to one with the name "+portsName+" and no address of its own)")
+			out = append(out, key+" of IngressClass "+own.Name+" (for the machines' ports, move it to an IngressClass named "+portsName+" that has no address of its own)")
 		}
 	}
 	return out

@@ -57,7 +57,7 @@ func TestRequestsGoWhereTheClosestRuleSays(t *testing.T) {
 	old.Annotations = regex.Annotations
 	short := newIngress("short", "short.example", path{specific, "/app", "app"}, path{specific, "/a(?!b)", "never"})
 	short.Annotations["nginx.ingress.kubernetes.io/use-regex"], short.Annotations["nginx.ingress.kubernetes.io/rewrite-target"] = "true", "/new"
-	if got := route.ListUnserved(short); len(got) != 1 || !strings.HasPrefix(got[0], "short.example/a(?!b) is no regular expression") {
+	if got := route.ListUnserved(short); len(got) != 1 || !strings.HasPrefix(got[0], "short.example/a(?!b) is not a valid Go regular expression") {
 		t.Errorf("without effect are %q, want the path with a look ahead", got)
 	}
 	table := route.NewTable([]*networkingv1.Ingress{

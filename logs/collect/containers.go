@@ -214,7 +214,7 @@ func (t *tailer) retryLater(d *directory, err error) {
 	t.postponeDirectory(d)
 	if t.warnedAt.IsZero() || time.Since(t.warnedAt) > time.Hour {
 		t.warnedAt = time.Now()
-		t.Log.Warn("the logs of containers are collected late", "err", err)
+		t.Log.Warn("container log collection is falling behind", "err", err)
 	}
 }
 

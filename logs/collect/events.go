@@ -29,7 +29,7 @@ func RecordEvents(ctx context.Context, c Config, client kubernetes.Interface, s 
 	for from := "0"; ; {
 		var err error
 		if from, err = watchEvents(ctx, eventRecorder{c, s, byNamespace}, client, from); err != nil && ctx.Err() == nil {
-			c.Log.DebugContext(ctx, "the watch of events has ended", "err", err)
+			c.Log.DebugContext(ctx, "the event watch has ended", "err", err)
 		}
 		if sleep.For(ctx, settleAfter) != nil {
 			return

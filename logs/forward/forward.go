@@ -79,7 +79,7 @@ func (t Target) Check() error {
 		return nil
 	}
 	if t.URL == "" {
-		return errors.New("the files of logs-forward-ca-file, -cert-file, -key-file and -headers-file need logs-forward")
+		return errors.New("logs-forward-ca-file, -cert-file, -key-file and -headers-file require logs-forward")
 	}
 	_, err := t.newSender("")
 	return err
@@ -90,11 +90,11 @@ func (t Target) newSender(host member.Name) (sender, error) {
 	u, err := url.Parse(t.URL)
 	switch {
 	case err != nil || u.Hostname() == "":
-		return nil, hint.Add(errors.New("logs-forward: it is no URL"), forms)
+		return nil, hint.Add(errors.New("logs-forward: not a valid URL"), forms)
 	case u.User != nil:
-		return nil, hint.Add(errors.New("logs-forward: a password is not for the command line"), "put an Authorization header into --logs-forward-headers-file")
+		return nil, hint.Add(errors.New("logs-forward: the URL must not contain a password"), "put an Authorization header into --logs-forward-headers-file")
 	case t.CAFile+t.CertFile != "" && u.Scheme != "https" && u.Scheme != "syslog+tls":
-		return nil, errors.New("logs-forward-ca-file and logs-forward-cert-file are for https and syslog+tls")
+		return nil, errors.New("logs-forward-ca-file and logs-forward-cert-file apply only to https and syslog+tls")
 	}
 	secure, err := t.makeTLSConfig()
 	if err != nil {
@@ -110,7 +110,7 @@ func (t Target) newSender(host member.Name) (sender, error) {
 		}
 		return newSyslogSender(u, secure, host), nil
 	}
-	return nil, hint.Add(fmt.Errorf("logs-forward: scheme %q is not known", u.Scheme), forms)
+	return nil, hint.Add(fmt.Errorf("logs-forward: scheme %q is not supported", u.Scheme), forms)
 }
 
 // Config says what is forwarded, and where to.
@@ -175,9 +175,9 @@ func (f *Forwarder) Run(ctx context.Context) {
 		more, err := f.sendPage(ctx)
 		switch {
 		case err != nil && failure == nil && ctx.Err() == nil:
-			f.cfg.Log.WarnContext(ctx, "logs cannot be forwarded", "err", err)
+			f.cfg.Log.WarnContext(ctx, "cannot forward logs", "err", err)
 		case err == nil && failure != nil:
-			f.cfg.Log.InfoContext(ctx, "logs are forwarded again")
+			f.cfg.Log.InfoContext(ctx, "log forwarding works again")
 		}
 		f.cfg.Health.noteAttempt(err, time.Now())
 		f.reportRejected(ctx)
@@ -216,7 +216,7 @@ func (f *Forwarder) sendPage(ctx context.Context) (more bool, err error) {
 			return false, err
 		}
 		if f.page.Missing > 0 {
-			f.cfg.Log.WarnContext(ctx, "lines have left the store before they were forwarded", "lines", f.page.Missing)
+			f.cfg.Log.WarnContext(ctx, "log lines expired before they were forwarded", "lines", f.page.Missing)
 			f.cfg.Health.countDropped(reasonExpired, f.page.Missing, time.Now())
 		}
 		f.unsent = splitLines(f.page.Lines, f.cfg.SendsEvents())
@@ -257,7 +257,7 @@ func (f *Forwarder) sendPart(ctx context.Context) error {
 // reportRejected logs how many lines are lost to the receiver, and its last reason.
 func (f *Forwarder) reportRejected(ctx context.Context) {
 	if f.rejected.lines > 0 && time.Since(f.reportedAt) >= reportEvery {
-		f.cfg.Log.WarnContext(ctx, "the receiver of logs has rejected lines", "lines", f.rejected.lines, "reason", f.rejected.reason)
+		f.cfg.Log.WarnContext(ctx, "the log receiver rejected lines", "lines", f.rejected.lines, "reason", f.rejected.reason)
 		f.rejected, f.reportedAt = rejection{}, time.Now()
 	}
 }

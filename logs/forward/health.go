@@ -56,7 +56,7 @@ func (h *Health) ListWarnings(now time.Time) (lines []string) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	const where = ": skein.log on that machine tells why"
+	const where = ": see skein.log on that machine"
 	if !h.failingSince.IsZero() && now.Sub(h.failingSince) >= warnAfter {
 		lines = append(lines, "logs-forward has been failing since "+h.failingSince.UTC().Format(time.RFC3339)+where)
 	}
@@ -71,8 +71,8 @@ func (*Health) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (h *Health) Collect(ch chan<- prometheus.Metric) {
-	dropped := prometheus.NewDesc("skein_logs_forward_dropped_lines_total", "Lines that the receiver of logs has rejected, or that expired before it took them.", []string{"reason"}, nil)
-	failing := prometheus.NewDesc("skein_logs_forward_failing", "Whether the last attempt to forward logs has failed.", nil, nil)
+	dropped := prometheus.NewDesc("skein_logs_forward_dropped_lines_total", "Log lines that the receiver rejected, or that expired before they were forwarded.", []string{"reason"}, nil)
+	failing := prometheus.NewDesc("skein_logs_forward_failing", "Whether the last attempt to forward logs failed.", nil, nil)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, reason := range []string{reasonRejected, reasonExpired} {

@@ -16,7 +16,7 @@ import (
 func judgeAnswer(resp *http.Response, body []byte, lines int, now time.Time) error {
 	isProtobuf := strings.HasPrefix(resp.Header.Get("Content-Type"), "application/x-protobuf")
 	if resp.StatusCode/100 == 2 && len(body) > 0 && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {
-		return errors.New("otlp: the answer is a web page, such as a login form: check the URL and the headers")
+		return errors.New("otlp: the response is a web page, such as a login form: check the URL and the headers")
 	}
 	if resp.StatusCode/100 == 2 {
 		partial, _ := findField(body, 1) // ExportLogsServiceResponse.partial_success

@@ -76,13 +76,13 @@ func (s *syslogSender) connectAndWrite(ctx context.Context, lines []record.Line)
 	defer closeAtEnd(ctx, conn)()
 	wait := refusalWithin + min(time.Since(begin), time.Second) // the dial has taken a round trip or more
 	if err := awaitClose(conn, wait); err != nil {
-		return fmt.Errorf("the receiver has closed the connection at once: %w", err)
+		return fmt.Errorf("the receiver closed the connection immediately: %w", err)
 	}
 	if err := s.writeLines(lines); err != nil {
 		return err
 	}
 	if err := awaitClose(conn, wait); err != nil && !errors.Is(err, io.EOF) { // at EOF it has read them
-		return fmt.Errorf("the receiver has refused the first lines: %w", err)
+		return fmt.Errorf("the receiver refused the first lines: %w", err)
 	}
 	return nil
 }
@@ -118,7 +118,7 @@ func awaitClose(conn net.Conn, within time.Duration) error {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil
 	case answer > 0:
-		return errors.New("it answers, which syslog does not: check the port and the scheme")
+		return errors.New("the receiver sent a reply, which syslog servers do not: check the port and the scheme")
 	}
 	return cmp.Or(err, io.EOF)
 }

@@ -19,7 +19,7 @@ func (t Target) makeTLSConfig() (*tls.Config, error) {
 			return nil, fmt.Errorf("logs-forward-ca-file: %w", err)
 		}
 		if secure.RootCAs = x509.NewCertPool(); !secure.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("logs-forward-ca-file %s: it has no certificate", t.CAFile)
+			return nil, fmt.Errorf("logs-forward-ca-file %s: it contains no certificate", t.CAFile)
 		}
 	}
 	if t.CertFile == "" && t.KeyFile != "" {

@@ -37,7 +37,7 @@ type parser struct {
 
 func parseExpression(text string) (expression, error) {
 	if len(text) > maxQueryBytes {
-		return expression{}, fmt.Errorf("the query has more than %d bytes", maxQueryBytes)
+		return expression{}, fmt.Errorf("the query is longer than %d bytes", maxQueryBytes)
 	}
 	p := &parser{rest: text}
 	var e expression
@@ -57,7 +57,7 @@ func parseExpression(text string) (expression, error) {
 
 func (p *parser) recordSyntaxError(wanted string) {
 	if p.err == nil {
-		p.err = fmt.Errorf("parse error at %.30q: want %s. Of LogQL Skein has stream selectors, the line filters |= != |~ !~, "+
+		p.err = fmt.Errorf("parse error at %.30q: want %s. Skein's LogQL supports only stream selectors, the line filters |= != |~ !~, "+
 			"and sum [by (labels)] of count_over_time or rate", p.rest, wanted)
 	}
 	p.rest = ""
@@ -154,7 +154,7 @@ func (p *parser) parseFilters(e *expression) {
 // refuseStage records that a stage of a pipeline is LogQL which is not carried out.
 func (p *parser) refuseStage(name string) {
 	if p.err == nil {
-		p.err = fmt.Errorf("the stage %.30q is not carried out: Skein has no parsers, label filters or formats. "+
+		p.err = fmt.Errorf("the stage %.30q is not supported: Skein has no parsers, label filters or formats. "+
 			"Match the field with a line filter, such as |= `\"level\":\"error\"` or |= `level=error`", "| "+name)
 	}
 	p.rest = ""

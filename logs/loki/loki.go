@@ -84,7 +84,7 @@ func (c *call) answerPath(ctx context.Context, path string) (any, error) {
 	case len(parts) == 3 && parts[0] == "label" && parts[2] == "values":
 		return c.listOfLabels(ctx, func(labels map[string]string) []string { return strings.Fields(labels[parts[1]]) })
 	}
-	return nil, query.Refusal{Status: http.StatusNotFound, Reason: "of Loki's API Skein has query_range, query, labels, label/NAME/values and series"}
+	return nil, query.Refusal{Status: http.StatusNotFound, Reason: "Skein supports only these Loki endpoints: query_range, query, labels, label/NAME/values and series"}
 }
 
 // searchLogs completes q with the expression. A namespace or source that it names spares the questions
@@ -102,7 +102,7 @@ func (c *call) searchLogs(ctx context.Context, e expression, q query.Query) (que
 	}
 	found, err := c.searcher.Search(ctx, q)
 	if len(found.Missing) > 0 {
-		c.warnings = append(c.warnings, "no full answer from "+strings.Join(found.Missing, ", "))
+		c.warnings = append(c.warnings, "incomplete results from "+strings.Join(found.Missing, ", "))
 	}
 	return found, err
 }
@@ -122,7 +122,7 @@ func (c *call) parseTime(name string, otherwise time.Time) (time.Time, error) {
 	}
 	at, err := time.Parse(time.RFC3339, text)
 	if err != nil {
-		return at, fmt.Errorf("%s %q: want a time since 1970 or as RFC 3339 has it", name, text)
+		return at, fmt.Errorf("%s %q: want a Unix timestamp or an RFC 3339 time", name, text)
 	}
 	return at, nil
 }
@@ -181,7 +181,7 @@ func (c *call) answerInstant(ctx context.Context) (any, error) {
 		return nil, err
 	}
 	if !e.isNumber && e.over == 0 {
-		return nil, errors.New("lines are not of one instant: ask query_range")
+		return nil, errors.New("log queries cannot be instant queries: use query_range")
 	}
 	all, err := c.evaluateMetric(ctx, e, steps{query.ClampTime(at), query.ClampTime(at), max(int64(e.over), 1)})
 	for _, s := range all {
@@ -204,7 +204,7 @@ func (c *call) answerLines(ctx context.Context, e expression, start, end int64) 
 	case direction != "backward" && direction != "forward":
 		return nil, fmt.Errorf("direction %q: want backward or forward", direction)
 	case c.params.Get("interval") != "":
-		return nil, errors.New("interval: Skein gives all lines, not some")
+		return nil, errors.New("interval is not supported: Skein returns all matching lines")
 	}
 	q := query.Query{Kind: query.Lines, Since: start, Until: end, Limit: limit, Oldest: direction == "forward"}
 	found, err := c.searchLogs(ctx, e, q)
@@ -212,7 +212,7 @@ func (c *call) answerLines(ctx context.Context, e expression, start, end int64) 
 		return nil, err
 	}
 	if found.More && found.Lines.Len() < limit {
-		c.warnings = append(c.warnings, "more lines match than fit into one answer")
+		c.warnings = append(c.warnings, "too many lines match for one response")
 	}
 	lines := slices.Collect(found.Lines.Lines())
 	if !q.Oldest {
@@ -248,14 +248,14 @@ func (c *call) listSeries(ctx context.Context, selectors []string) ([]map[string
 			return nil, err
 		}
 		if e.isNumber || e.over > 0 || len(e.filters) > 0 {
-			return nil, fmt.Errorf("%.30q: want a stream selector alone", selector)
+			return nil, fmt.Errorf("%.30q: want only a stream selector", selector)
 		}
 		found, err := c.searchLogs(ctx, e, query.Query{Kind: query.Streams, Since: start, Until: end})
 		if err != nil {
 			return nil, err
 		}
 		if found.More {
-			c.warnings = append(c.warnings, "more streams match than fit into one answer")
+			c.warnings = append(c.warnings, "too many streams match for one response")
 		}
 		for l := range found.Lines.Lines() {
 			key := *l.Stream

@@ -18,7 +18,7 @@ const (
 	maxPoints = 250_000 // of all series of an answer
 )
 
-var errTooManyPoints = errors.New("the answer would have too many points: take a longer step, a shorter time or fewer labels")
+var errTooManyPoints = errors.New("the response would have too many points: use a longer step, a shorter time range or fewer labels")
 
 // steps are the instants at which a metric is evaluated, in nanoseconds: start and each step
 // after it, up to end.

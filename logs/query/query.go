@@ -123,7 +123,7 @@ func Compile(q Query) (*Plan, error) {
 func (q *Query) checkBounds() error {
 	switch {
 	case q.Kind != Lines && q.Kind != Streams && q.Kind != Counts:
-		return fmt.Errorf("kind %q: it is not known", q.Kind)
+		return fmt.Errorf("unknown kind %q", q.Kind)
 	case q.Source != "" && !slices.Contains(logsearch.ListSources(), q.Source):
 		return fmt.Errorf("source %q: want container, event or audit", q.Source)
 	case q.Kind == Lines && (q.Limit < 1 || q.Limit > logsearch.MaxLimit):
@@ -131,7 +131,7 @@ func (q *Query) checkBounds() error {
 	case q.Kind == Counts && q.Step < 1:
 		return errors.New("the step must be positive")
 	case q.Since < 0 || q.Until < q.Since:
-		return errors.New("the span of time ends before it begins")
+		return errors.New("the time range ends before it begins")
 	case len(q.Words) > maxTextBytes || len(q.Selector) > maxTextBytes || len(q.Matchers)+len(q.Filters)+len(q.By) > maxConditions:
 		return errors.New("the query is too long")
 	}

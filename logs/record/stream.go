@@ -15,7 +15,7 @@ import (
 )
 
 // ErrDamaged says that bytes are not what this package has written.
-var ErrDamaged = errors.New("the data are damaged")
+var ErrDamaged = errors.New("the data is corrupt")
 
 const (
 	maxName   = 253

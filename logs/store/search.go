@@ -160,7 +160,7 @@ func (s *blockScan) matchStream(text []byte) *record.Stream {
 // try may succeed. A block that is damaged there has nothing to give, and is removed.
 func (s *Store) handleDamage(b history.Block, err error) error {
 	if errors.Is(err, record.ErrDamaged) {
-		s.cfg.Log.Warn("a damaged block of logs is removed", "path", b.Path, "err", errors.Join(err, s.dir.Remove(b)))
+		s.cfg.Log.Warn("removing a corrupt log block", "path", b.Path, "err", errors.Join(err, s.dir.Remove(b)))
 		return nil
 	}
 	if errors.Is(err, fs.ErrNotExist) {
@@ -176,7 +176,7 @@ func (s *Store) logDamage(b history.Block, err error) error {
 		return err
 	}
 	if !s.damageLogged.Swap(true) {
-		s.cfg.Log.Warn("some logs cannot be read and are left out", "path", b.Path, "err", err)
+		s.cfg.Log.Warn("skipping logs that cannot be read", "path", b.Path, "err", err)
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func (s *Store) saveState() error {
 		err = atomicfile.WriteSynced(filepath.Join(s.cfg.Dir, stateFile), s.codec.Compress(nil, data), 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("save the positions in the logs: %w", err)
+		return fmt.Errorf("save log positions: %w", err)
 	}
 	s.unsaved = false
 	return nil

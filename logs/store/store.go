@@ -92,7 +92,7 @@ func Open(c Config) (*Store, error) {
 	}
 	s := &Store{cfg: c, dir: dir, wake: make(chan struct{}, 1), heads: map[member.Name]*head{}, marks: Marks{}}
 	if err := s.loadState(); err != nil {
-		c.Log.Warn("the positions in the logs are lost, all are read again", "err", err)
+		c.Log.Warn("log positions were lost, reading all logs again", "err", err)
 	}
 	// By the clock, numbers that a crash took along are not given again: others have them as cursors.
 	s.firstSeq = max(s.savedSeq, uint64(max(time.Now().UnixMicro(), 1)))
@@ -220,11 +220,11 @@ func (s *Store) Run(ctx context.Context) {
 		case <-expire.C:
 			s.damageLogged.Store(false)
 			if err := s.dir.Remove(chooseExpired(s.dir.List(math.MinInt64, math.MaxInt64), s.cfg.Retention, time.Now())...); err != nil {
-				s.cfg.Log.WarnContext(ctx, "old logs cannot be removed", "err", err)
+				s.cfg.Log.WarnContext(ctx, "cannot remove old logs", "err", err)
 			}
 		case <-ctx.Done():
 			if err := s.flushAll(); err != nil {
-				s.cfg.Log.WarnContext(ctx, "the newest logs were not written, the next start reads them again", "err", err)
+				s.cfg.Log.WarnContext(ctx, "the newest logs were not written, they will be read again at the next start", "err", err)
 			}
 			return
 		}
@@ -266,9 +266,9 @@ func (s *Store) flushHead(origin member.Name) error {
 		err = s.saveState()
 	}
 	if err != nil && s.writeErr == nil {
-		s.cfg.Log.Warn("logs cannot be written, and wait where they are", "err", err)
+		s.cfg.Log.Warn("cannot write to the log store, new lines wait until it works again", "err", err)
 	} else if err == nil && s.writeErr != nil {
-		s.cfg.Log.Info("logs are written again")
+		s.cfg.Log.Info("writing to the log store works again")
 	}
 	s.writeErr, s.wroteAt = err, time.Now()
 	return err

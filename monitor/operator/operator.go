@@ -77,7 +77,7 @@ func (o *Objects[T]) Run(ctx context.Context) error {
 		}
 		handle, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: note, DeleteFunc: note})
 		if err != nil {
-			return fmt.Errorf("follow the definition of %s: %w", o.Resource, err)
+			return fmt.Errorf("watch the definition of %s: %w", o.Resource, err)
 		}
 		defer func() { _ = informer.RemoveEventHandler(handle) }() // the handle is its own
 	}

@@ -22,7 +22,7 @@ const (
 	workerGrace = time.Second
 )
 
-var errSkipped = errors.New("it has just let another query wait")
+var errSkipped = errors.New("skipped because it was too slow for a recent query")
 
 func (v *View) chooseWait(ctx context.Context, selectors []store.Selector) time.Duration {
 	wait := shortWait

@@ -39,7 +39,7 @@ func parseChecked(expr string, when span) (parser.Expr, error) {
 		return nil, err
 	}
 	if estimateLabels(parsed, labelSizes{value: 256, all: 1024}).all > maxGrownLabels {
-		return nil, errors.New("the query would make labels too long")
+		return nil, errors.New("the query would produce labels that are too long")
 	}
 	seconds, steps := when.end.Sub(when.start).Seconds(), 1.0
 	if when.step > 0 {
@@ -166,7 +166,7 @@ func checkSteps(node parser.Node, seconds, steps float64) error {
 		}
 	}
 	if points > maxPoints {
-		return errors.New("a range is too long for so many steps")
+		return errors.New("a range is too long for this number of steps")
 	}
 	for child := range parser.ChildrenIter(node) {
 		if err := checkSteps(child, seconds, steps); err != nil {

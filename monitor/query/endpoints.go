@@ -48,7 +48,7 @@ func (e *Engine) answerRange(ctx context.Context, r Request) (Reply, error) {
 		return Reply{}, refuseParameter("end", errors.New("it is before the start"))
 	}
 	if when.end.Sub(when.start)/when.step > maxSteps {
-		return Reply{}, refuseParameter("step", fmt.Errorf("it gives more than %d points a series", maxSteps))
+		return Reply{}, refuseParameter("step", fmt.Errorf("it yields more than %d points per series", maxSteps))
 	}
 	return e.answerQuery(ctx, r, when)
 }
@@ -78,7 +78,7 @@ func answerFormat(_ context.Context, r Request) (Reply, error) {
 
 func (e *Engine) answerSeries(ctx context.Context, r Request) (Reply, error) {
 	if !r.Form.Has("match[]") {
-		return Reply{}, refuseParameter("match[]", errors.New("there is none"))
+		return Reply{}, refuseParameter("match[]", errors.New("at least one is required"))
 	}
 	found, warnings, err := e.listSeries(ctx, r)
 	if err == nil {
@@ -174,7 +174,7 @@ func parseTime(text string) (time.Time, error) {
 		seconds, err = float64(t.UnixMilli())/1000, nil
 	}
 	if err != nil || math.IsNaN(seconds) {
-		return time.Time{}, fmt.Errorf("%q is no time", text)
+		return time.Time{}, fmt.Errorf("%q is not a valid time", text)
 	}
 	return time.UnixMilli(int64(math.Round(1000 * min(max(seconds, -maxSeconds), maxSeconds)))), nil
 }
@@ -186,7 +186,7 @@ func parseDuration(text string) (time.Duration, error) {
 		seconds, err = time.Duration(d).Seconds(), nil
 	}
 	if err != nil || math.IsNaN(seconds) || seconds < 0.001 || seconds > maxSeconds {
-		return 0, fmt.Errorf("%q is no duration of a millisecond or more", text)
+		return 0, fmt.Errorf("%q is not a duration of at least one millisecond", text)
 	}
 	return time.Duration(math.Round(1000*seconds)) * time.Millisecond, nil
 }

@@ -87,9 +87,9 @@ type span struct {
 
 var (
 	// ErrPartial comes with a result that lacks the series of machines which may well be recording.
-	ErrPartial = errors.New("too many machines have not answered")
+	ErrPartial = errors.New("too many machines did not respond")
 	// ErrMemory says that a query was ended for the memory that it took, or others at the same time.
-	ErrMemory = errors.New("the query takes too much memory")
+	ErrMemory = errors.New("the query uses too much memory")
 )
 
 // Instant evaluates expr for the daemon at one time, over the series of a namespace; empty: over all. A
@@ -111,7 +111,7 @@ func (e *Engine) Instant(ctx context.Context, namespace, expr string, at time.Ti
 		case promql.Scalar:
 			found = promql.Vector{{T: v.T, F: v.V}}
 		default:
-			return fmt.Errorf("the query gives a %s, not a vector or a scalar", v.Type())
+			return fmt.Errorf("the query returns a %s, not a vector or a scalar", v.Type())
 		}
 		if partial {
 			return ErrPartial

@@ -18,7 +18,7 @@ import (
 	"skein.dev/skein/monitor/store"
 )
 
-var errTooLarge = fmt.Errorf("the query reads more than %d MiB: select fewer series, or a shorter time", store.MaxAnswer>>20)
+var errTooLarge = fmt.Errorf("the query reads more than %d MiB: select fewer series or a shorter time range", store.MaxAnswer>>20)
 
 // gathering collects the answers of all machines to one question, within one budget.
 type gathering struct {
@@ -126,7 +126,7 @@ func (v *View) gatherSeries(ctx context.Context, selectors []store.Selector) ([]
 }
 
 func describeFailure(f history.Failure) string {
-	return fmt.Sprintf("no answer from %s, whose series are shown only as far as another peer has a copy: %v", f.Machine, f.Err)
+	return fmt.Sprintf("no answer from %s, so its series are shown only where another peer has a copy: %v", f.Machine, f.Err)
 }
 
 // mergeSeries sorts series and makes one of those with the same labels.

@@ -258,9 +258,9 @@ func TestQueriesThatCouldNotBeStoppedAreRefusedAndUsualOnesAreNot(t *testing.T) 
 		"{a!~ # comment\n`(?:" + strings.Repeat("ab", 1500) + "){1000}`}":                   "too large",
 		"{" + strings.Repeat(`a=~".{999}",`, 100) + "}":                                     "too large",
 		`{a=~"(?i)[B-\\x{1E942}]"}`:                                                         "beyond ASCII",
-		strings.Repeat("label_join(", 200) + "x" + strings.Repeat(`,"b","","a")`, 200):      "labels too long",
+		strings.Repeat("label_join(", 200) + "x" + strings.Repeat(`,"b","","a")`, 200):      "labels that are too long",
 		`last_over_time(count_values("v", vector(time()))[2000s:1s])`:                       "count_values",
-		`max_over_time(quantile_over_time(0.5, sin(vector(time()))[99000s:1s])[99000s:1s])`: "so many steps",
+		`max_over_time(quantile_over_time(0.5, sin(vector(time()))[99000s:1s])[99000s:1s])`: "this number of steps",
 	} {
 		if err := query.Check(expr); (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%.80s: got %v, want %q", expr, err, want)

@@ -19,7 +19,7 @@ const (
 	maxRegexWeight = 2 << 20
 )
 
-var errLargeRegex = errors.New("a regular expression is too large, or all are together")
+var errLargeRegex = errors.New("a regular expression is too large, or all of them together are")
 
 // foldsWideRange matches what may ignore the case of a range beyond ASCII. Go's parser folds that rune by rune.
 var foldsWideRange = regexp.MustCompile(`(?s)\(\?[a-zA-Z-]*i.*\[.*-([^[:ascii:]]|\\x\{)`)

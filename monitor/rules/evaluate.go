@@ -148,7 +148,7 @@ func (r *runner) evaluateRule(ctx context.Context, rule *rule, state *ruleState,
 	}
 	all := len(found)
 	if found = slices.DeleteFunc(found, func(s promql.Sample) bool { return s.Metric.ByteSize() > 2*store.MaxLabelBytes }); len(found) < all {
-		flaw = errors.New("series whose labels are too long are left out")
+		flaw = errors.New("series whose labels are too long are dropped")
 	}
 	if limit > 0 && len(found) > limit {
 		return fmt.Errorf("%d series exceed the group's limit", len(found))
@@ -159,7 +159,7 @@ func (r *runner) evaluateRule(ctx context.Context, rule *rule, state *ruleState,
 			values[r.overrideLabels(s.Metric, rule.Labels).Set(nameLabel, rule.Record).Labels()] = s.F
 		}
 		if len(values) < min(len(found), r.quota.Limit) {
-			return errors.New("several series have the same labels after those of the rule are set")
+			return errors.New("several series have the same labels after the rule's labels are applied")
 		}
 		return cmp.Or(r.writeSeries(state, values, at), flaw)
 	}
@@ -194,7 +194,7 @@ func (r *runner) stepAlerts(ctx context.Context, rule *rule, state *ruleState, f
 	}
 	if len(found) > maxAlerts || r.confinedTo() != "" && len(found) > 0 && all > maxAlertsOfTenant {
 		state.alerts = alerts{} // else those that have ended would never make room
-		return errors.New("it makes too many alerts")
+		return errors.New("it produces too many alerts")
 	}
 	activeAt := map[labels.Labels]time.Time{}
 	if state.alerts == nil { // another peer, or this one before its restart, may have counted

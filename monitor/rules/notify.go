@@ -107,7 +107,7 @@ func (n *notifier) readReceivers(ctx context.Context) {
 		isValid, names[r.Name] = isValid && !names[r.Name] && r.hasOneWay(), true
 	}
 	if !isValid { // the parser's error may quote a password
-		n.recordWarning("%s must be a list of receivers, each with a name of its own, optional match and repeatInterval, and one of webhook, email and alertmanager", receiversKey)
+		n.recordWarning("%s must be a list of receivers, each with a unique name, optional match and repeatInterval, and one of webhook, email and alertmanager", receiversKey)
 		return
 	}
 	n.receivers = read

@@ -106,7 +106,7 @@ func TestRulesThatCannotBeUsedAreNamed(t *testing.T) {
 		`{alert: A, expr: "sum("}`:                            "parse error",
 		`{expr: x, record: ` + strings.Repeat("r", 300) + `}`: "a name is longer",
 		`{expr: x}`: "either record or alert",
-		strings.Repeat(`{record: r, expr: x},`, maxRulesOfTenant+1): "may have 100 rules",
+		strings.Repeat(`{record: r, expr: x},`, maxRulesOfTenant+1): "may have at most 100 rules",
 	} {
 		_, remarks := admitObjects([]*object{readRules(t, "shop", rule)})
 		if got := fmt.Sprint(remarks); !strings.Contains(got, want) || want == "" && len(remarks) > 0 {

@@ -38,7 +38,7 @@ const (
 )
 
 // leftOut begins a remark on what is not evaluated. The object may be meant for a chart's own Prometheus.
-const leftOut = "a Prometheus of your own is not affected, but Skein's built-in monitoring leaves out"
+const leftOut = "your own Prometheus is not affected, but Skein's built-in monitoring ignores"
 
 // object is a PrometheusRule, ready for use.
 type object struct {
@@ -90,7 +90,7 @@ func readObject(u *unstructured.Unstructured) *object {
 	seen := map[string]int{}
 	for _, g := range spec.Groups {
 		if g.Interval != 0 && time.Duration(g.Interval) < minInterval {
-			o.remarks = append(o.remarks, fmt.Sprintf("an interval is %s at least", minInterval))
+			o.remarks = append(o.remarks, fmt.Sprintf("the minimum interval is %s", minInterval))
 		}
 		all := g.Rules
 		g.Rules = nil
@@ -116,14 +116,14 @@ func readObject(u *unstructured.Unstructured) *object {
 	return o
 }
 
-var errTooManyRules = fmt.Errorf("outside kube-system and monitoring a namespace may have %d rules", maxRulesOfTenant)
+var errTooManyRules = fmt.Errorf("namespaces other than kube-system and monitoring may have at most %d rules", maxRulesOfTenant)
 
 // checkGroups refuses an object that is too large to be looked at rule by rule, which every full peer does.
 func checkGroups(namespace string, groups []group) error {
 	rules := 0
 	for _, g := range groups {
 		if len(g.Name) > maxName || len(g.Labels) > 4*maxTexts {
-			return errors.New("a group has too long a name, or too many labels")
+			return errors.New("a group's name is too long, or it has too many labels")
 		}
 		rules += max(1, len(g.Rules))
 	}
@@ -143,7 +143,7 @@ func (r *rule) checkSizes() error {
 		longest = max(longest, len(name))
 	}
 	if longest > maxName || size > store.MaxLabelBytes {
-		return fmt.Errorf("a name is longer than %d bytes, or its labels than %d", maxName, store.MaxLabelBytes)
+		return fmt.Errorf("a name is longer than %d bytes, or its labels are longer than %d", maxName, store.MaxLabelBytes)
 	}
 	return nil
 }
@@ -158,7 +158,7 @@ func (r *rule) checkFields(namespace string) error {
 	texts := slices.AppendSeq(slices.Collect(maps.Values(r.Labels)), maps.Values(r.Annotations))
 	isLimited := !operator.IsClusterWide(namespace)
 	if isLimited && (len(texts) > maxTexts || slices.ContainsFunc(texts, func(t string) bool { return len(t) > maxText })) {
-		return errors.New("it has too many labels and annotations, or too long ones")
+		return errors.New("its labels and annotations are too many or too long")
 	}
 	for _, text := range texts {
 		if r.Alert == "" || !strings.Contains(text, "{{") {

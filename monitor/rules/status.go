@@ -78,7 +78,7 @@ func describeRule(r *rule, all alerts, began time.Time, err error) RuleStatus {
 func (e *Evaluator) ServeStatus(w http.ResponseWriter, r *http.Request) {
 	var only string
 	if err := json.NewDecoder(io.LimitReader(r.Body, 64<<10)).Decode(&only); err != nil {
-		http.Error(w, "read question: "+err.Error(), http.StatusBadRequest)
+		http.Error(w, "read request: "+err.Error(), http.StatusBadRequest)
 		return
 	}
 	var groups []GroupStatus

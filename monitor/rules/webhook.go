@@ -18,7 +18,7 @@ type webhook struct {
 }
 
 // errBadMessage says that a receiver refuses this message, and may take others.
-var errBadMessage = errors.New("it answers with status 400")
+var errBadMessage = errors.New("it returned status 400")
 
 // postJSON follows no redirect. below is appended to the URL's path.
 func (w *webhook) postJSON(ctx context.Context, payload any, below ...string) error {
@@ -29,7 +29,7 @@ func (w *webhook) postJSON(ctx context.Context, payload any, below ...string) er
 	}
 	req, bad := http.NewRequestWithContext(ctx, http.MethodPost, at, bytes.NewReader(body))
 	if err != nil || bad != nil {
-		return errors.New("its url cannot be read")
+		return errors.New("its url is invalid")
 	}
 	req.Header.Set("Content-Type", "application/json")
 	if password, ok := req.URL.User.Password(); ok {
@@ -47,7 +47,7 @@ func (w *webhook) postJSON(ctx context.Context, payload any, below ...string) er
 	case resp.StatusCode == http.StatusBadRequest:
 		return errBadMessage
 	case resp.StatusCode/100 != 2:
-		return fmt.Errorf("it answers with status %d", resp.StatusCode)
+		return fmt.Errorf("it returned status %d", resp.StatusCode)
 	}
 	return nil
 }

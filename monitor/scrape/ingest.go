@@ -45,7 +45,7 @@ type ingester struct {
 // Write implements io.Writer.
 func (in *ingester) Write(p []byte) (int, error) {
 	if in.size += len(p); in.size > maxBody && in.url != "" {
-		return 0, fmt.Errorf("the answer exceeds %d MiB", maxBody>>20)
+		return 0, fmt.Errorf("the response exceeds %d MiB", maxBody>>20)
 	}
 	if in.pending = append(in.pending, p...); len(in.pending) < parseAtOnce {
 		return len(p), nil
@@ -147,7 +147,7 @@ func (in *ingester) takeSample(p textparse.Parser) {
 	}
 }
 
-var errTooManySeries = errors.New("the target, its namespace or the machine has too many series, those that have ended of late included")
+var errTooManySeries = errors.New("the target, its namespace or the machine has too many series, counting those that ended recently")
 
 // addSeries returns the series of the parser's line; nil if it is to be dropped.
 func (in *ingester) addSeries(p textparse.Parser) (*store.Series, error) {

@@ -107,10 +107,10 @@ func readMonitor(u *unstructured.Unstructured) *monitor {
 			return m
 		}
 		if e.HonorLabels {
-			m.remarks = append(m.remarks, "honorLabels does not hold for namespace, pod and node: they become exported_namespace and so on")
+			m.remarks = append(m.remarks, "honorLabels does not apply to namespace, pod and node: they become exported_namespace and so on")
 		}
 		if e.Interval != 0 && time.Duration(e.Interval) < minInterval || time.Duration(e.ScrapeTimeout) > maxTimeout {
-			m.remarks = append(m.remarks, fmt.Sprintf("an interval is %s at least, a timeout %s at most", minInterval, maxTimeout))
+			m.remarks = append(m.remarks, fmt.Sprintf("the minimum interval is %s and the maximum timeout is %s", minInterval, maxTimeout))
 		}
 	}
 	return m

@@ -74,7 +74,7 @@ func planTargets(pods []*corev1.Pod, monitors []*monitor, services func(namespac
 			}
 		}
 		if p.effort > maxEffort {
-			p.addRemark(referToPod(pod), "too many endpoints and ports lead to it: the rest is not scraped")
+			p.addRemark(referToPod(pod), "too many endpoints and ports select it: the rest are not scraped")
 		}
 	}
 	return p
@@ -90,9 +90,9 @@ func (p *plan) admitMonitors(all []*monitor) (admitted []*monitor) {
 		switch {
 		case m.err != nil:
 			m.setCompiled(false)
-			p.addRemark(m.ref, "it is not used: "+m.err.Error())
+			p.addRemark(m.ref, "it is ignored: "+m.err.Error())
 		case !hasRoom:
-			p.addRemark(m.ref, "it is not used: its namespace has too many monitors, or too large regular expressions in them")
+			p.addRemark(m.ref, "it is ignored: its namespace has too many monitors, or their regular expressions are too large")
 		default:
 			counts[namespace], weights[namespace], admitted = counts[namespace]+1, weights[namespace]+m.weight, append(admitted, m)
 			if m.selectsForbiddenNamespaces() { // whatever is there: an event must not tell of it
@@ -134,7 +134,7 @@ func (p *plan) addAnnotated(pod *corev1.Pod) {
 		ports = findPorts(pod, intstr.Parse(read("port")))
 	}
 	if len(ports) == 0 {
-		p.addRemark(referToPod(pod), "it is not scraped: name a port in the annotation prometheus.io/port")
+		p.addRemark(referToPod(pod), "it is not scraped: set a port in the annotation prometheus.io/port")
 	}
 	for _, port := range ports {
 		if !p.spendEffort(effortOfTarget) {
@@ -200,7 +200,7 @@ func (p *plan) addTarget(pod *corev1.Pod, port podPort, e *endpoint, b *labels.B
 	at := url.URL{Scheme: b.Get(model.SchemeLabel), Host: b.Get(model.AddressLabel), Path: b.Get(model.MetricsPathLabel)}
 	host, number, _ := net.SplitHostPort(at.Host)
 	if _, err := strconv.ParseUint(number, 10, 16); err != nil || host != pod.Status.PodIP || at.Scheme != "http" && at.Scheme != "https" {
-		return errors.New("only a port of the pod's own address can be, by http or https")
+		return errors.New("only ports on the pod's own address can be scraped, over http or https")
 	}
 	params := url.Values{}
 	maps.Copy(params, e.Params)

@@ -37,7 +37,7 @@ func weighRelabelings(all []relabeling, limit int) (total int, err error) {
 	for i := 0; i < len(all) && total <= limit; i++ {
 		weight, err := query.WeighRegex(all[i].Regex, query.MaxInstructions)
 		if err != nil {
-			return 0, fmt.Errorf("a relabeling: %w", err)
+			return 0, fmt.Errorf("relabeling: %w", err)
 		}
 		total += weight
 	}
@@ -69,10 +69,10 @@ func (r *relabeling) compile() (*relabel.Config, error) {
 		relabel.Replace, relabel.Keep, relabel.Drop, relabel.KeepEqual, relabel.DropEqual, relabel.HashMod,
 		relabel.LabelMap, relabel.LabelDrop, relabel.LabelKeep, relabel.Lowercase, relabel.Uppercase,
 	}, c.Action) {
-		return nil, fmt.Errorf("there is no action %q", r.Action)
+		return nil, fmt.Errorf("unknown action %q", r.Action)
 	}
 	if texts := c.Separator + c.Replacement + c.TargetLabel; len(c.SourceLabels) > maxParts || strings.Count(texts, "$") > maxParts || len(texts) > maxText {
-		return nil, errors.New("it has too many parts, or too long ones")
+		return nil, errors.New("it has too many parts, or they are too long")
 	}
 	if r.Regex != "" {
 		var err error

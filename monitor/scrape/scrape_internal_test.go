@@ -67,7 +67,7 @@ func TestWhatIsScrapedOfAPodAndWhatItsOwnerIsTold(t *testing.T) {
 			annotations: annotated + `, prometheus.io/port: "9", prometheus.io/path: "@evil/x", prometheus.io/scheme: https, prometheus.io/param_q: "1"`,
 			target:      `https://10.0.0.1:9/@evil/x?q=1 30s {app_kubernetes_io_name="web", instance="10.0.0.1:9", job="kubernetes-pods", ` + own + `}`,
 		},
-		"a port that there is not": {annotations: annotated + ", prometheus.io/port: none", remark: "name a port"},
+		"a port that there is not": {annotations: annotated + ", prometheus.io/port: none", remark: "set a port"},
 		"a scheme that is not":     {annotations: annotated + ", prometheus.io/scheme: file", remark: "http or https"},
 		"a ServiceMonitor": {
 			kind: "ServiceMonitor", namespace: "shop", spec: `selector: {matchLabels: {team: geese}}, targetLabels: [team], endpoints: [{port: front, interval: 15s, path: /m}]`,
@@ -104,7 +104,7 @@ func TestWhatIsScrapedOfAPodAndWhatItsOwnerIsTold(t *testing.T) {
 			kind: "PodMonitor", namespace: "shop", remark: "too large",
 			spec: `podMetricsEndpoints: [` + strings.Repeat(`{relabelings: [`+strings.Repeat(`{regex: '.{990}'},`, 32)+`]},`, 4) + `]`,
 		},
-		"a wrong action": {kind: "PodMonitor", namespace: "shop", spec: `podMetricsEndpoints: [{relabelings: [{action: fly}]}]`, remark: `no action "fly"`},
+		"a wrong action": {kind: "PodMonitor", namespace: "shop", spec: `podMetricsEndpoints: [{relabelings: [{action: fly}]}]`, remark: `unknown action "fly"`},
 	} {
 		p, target, remark := planFor(t, c.annotations, c.kind, c.namespace, strings.ReplaceAll(c.spec, "\t", " ")), "", ""
 		for _, got := range p.targets {

@@ -92,13 +92,13 @@ func New(c Config) (*Scraper, error) {
 	if _, err := core.Pods().Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc: s.putPod, UpdateFunc: func(_, obj any) { s.putPod(obj) }, DeleteFunc: s.deletePod,
 	}); err != nil {
-		return nil, fmt.Errorf("follow pods: %w", err)
+		return nil, fmt.Errorf("watch pods: %w", err)
 	}
 	note := func(any) { s.noteChange() }
 	if _, err := core.Services().Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc: note, UpdateFunc: func(_, obj any) { note(obj) }, DeleteFunc: note,
 	}); err != nil {
-		return nil, fmt.Errorf("follow services: %w", err)
+		return nil, fmt.Errorf("watch services: %w", err)
 	}
 	return s, nil
 }

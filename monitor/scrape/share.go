@@ -14,7 +14,7 @@ const (
 	parseShare, parseWindow = 10, 30 * time.Second
 )
 
-var errTooCostly = errors.New("reading the metrics of this namespace takes more than a tenth of a core")
+var errTooCostly = errors.New("scraping this namespace uses more than a tenth of a CPU core")
 
 // share is what the targets of a namespace have taken. A nil one, as the daemon's parts have, bounds nothing.
 type share struct {

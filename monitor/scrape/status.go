@@ -43,7 +43,7 @@ type TargetStatus struct {
 func (s *Scraper) ServeStatus(w http.ResponseWriter, r *http.Request) {
 	var q Question
 	if err := json.NewDecoder(io.LimitReader(r.Body, 64<<10)).Decode(&q); err != nil {
-		http.Error(w, "read question: "+err.Error(), http.StatusBadRequest)
+		http.Error(w, "read request: "+err.Error(), http.StatusBadRequest)
 		return
 	}
 	s.mu.Lock()

@@ -56,7 +56,7 @@ func (s *Store) ServeCopy(w http.ResponseWriter, r *http.Request) {
 	d := decoder{rest: string(question)}
 	c := d.readCursor()
 	if err != nil || d.err != nil {
-		http.Error(w, "the question is no cursor", http.StatusBadRequest)
+		http.Error(w, "the request is not a valid cursor", http.StatusBadRequest)
 		return
 	}
 	if c.boot != s.boot {
@@ -192,7 +192,7 @@ func (s *Store) Receive(source member.Name, answer []byte) (more bool, err error
 	}
 	c.cursor, c.receivedAt = next, time.Now()
 	if isFull || c.size >= maxSize {
-		return false, errors.New("it records more than a copy may hold")
+		return false, errors.New("it records more metrics than a copy may hold")
 	}
 	return more, nil
 }

@@ -101,7 +101,7 @@ func (s *Store) selectSeries(ctx context.Context, sel *Selector, yield func(sour
 	for _, b := range dir.List(sel.MinTime, sel.MaxTime) {
 		err := reader.selectSeries(ctx, b, sel, func(f Found) bool { goOn = yield(b.Source, f); return goOn })
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && s.noteDamage(b.Path) {
-			s.cfg.Log.WarnContext(ctx, "a part of the recorded metrics cannot be read", "file", b.Path, "err", err)
+			s.cfg.Log.WarnContext(ctx, "some recorded metrics cannot be read", "file", b.Path, "err", err)
 		}
 		if !goOn || ctx.Err() != nil {
 			return
@@ -138,7 +138,7 @@ func compileMatchers(selectors []Selector) error {
 func (s *Store) ServeSelect(w http.ResponseWriter, r *http.Request) {
 	var selectors []Selector
 	if err := json.NewDecoder(io.LimitReader(r.Body, 4<<20)).Decode(&selectors); err != nil || len(selectors) == 0 {
-		http.Error(w, "the question is no list of selectors", http.StatusBadRequest)
+		http.Error(w, "the request is not a list of selectors", http.StatusBadRequest)
 		return
 	}
 	turns := s.answering[selectors[0].Asker%askers]
@@ -237,7 +237,7 @@ func ReadAnswer(answer io.Reader, selectors int, reserve func(bytes int) error) 
 			_, err = io.ReadFull(r, buffer[:length])
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read answer: %w", err)
+			return nil, fmt.Errorf("read response: %w", err)
 		}
 		if length == 0 {
 			i++
@@ -250,7 +250,7 @@ func ReadAnswer(answer io.Reader, selectors int, reserve func(bytes int) error) 
 			all[i], size = append(all[i], Found{Labels: d.readLabels()}), size+foundOverhead
 		}
 		if d.err != nil || number >= uint64(len(all[i])) {
-			return nil, fmt.Errorf("read answer: %w", errMalformed)
+			return nil, fmt.Errorf("read response: %w", errMalformed)
 		}
 		if err := reserve(size); err != nil {
 			return nil, err

@@ -128,12 +128,12 @@ func (s *Store) Run(ctx context.Context) {
 	for failing := false; sleep.For(ctx, maintainEvery) == nil; {
 		wrote, err := s.maintainHeads()
 		if err != nil && !failing {
-			s.cfg.Log.WarnContext(ctx, "metrics are not written to disk, only the newest are kept", "err", err)
+			s.cfg.Log.WarnContext(ctx, "cannot write metrics to disk, keeping only the newest", "err", err)
 		}
 		failing = err != nil || failing && !wrote
 	}
 	if err := s.Flush(); err != nil {
-		s.cfg.Log.WarnContext(ctx, "the newest metrics are not written to disk", "err", err)
+		s.cfg.Log.WarnContext(ctx, "cannot write the newest metrics to disk", "err", err)
 	}
 }
 

@@ -121,7 +121,7 @@ func (a *Announcer) Wake() {
 // Run answers for addresses until ctx ends, and then gives them back.
 func (a *Announcer) Run(ctx context.Context) error {
 	if err := nft.WriteRelays("", nil); err != nil { // as without nftables
-		a.log.DebugContext(ctx, "cannot remove the relays of a daemon that was killed", "err", err)
+		a.log.DebugContext(ctx, "cannot remove the relays left by a killed daemon", "err", err)
 	}
 	if !cache.WaitForCacheSync(ctx.Done(), a.synced...) {
 		return nil
@@ -256,7 +256,7 @@ func (a *Announcer) tellUsers(addr netip.Addr) {
 	}
 	for _, svc := range all {
 		if slices.Contains(addresspool.Addresses(svc), addr) {
-			a.cfg.Kit.Recorder.Eventf(svc, nil, corev1.EventTypeNormal, "AddressAnnounced", "Announce", "%s answers for %s in its network", a.cfg.Kit.Peer, addr)
+			a.cfg.Kit.Recorder.Eventf(svc, nil, corev1.EventTypeNormal, "AddressAnnounced", "Announce", "%s announces %s on its network", a.cfg.Kit.Peer, addr)
 		}
 	}
 }

@@ -38,7 +38,7 @@ const (
 func (h *herald) listenForHeld(ctx context.Context, held []netip.Addr) {
 	if !slices.Equal(held, h.listened) || len(held) > 0 && time.Since(h.looked) >= repeatEvery {
 		if err := h.responder.Listen(held); err != nil {
-			h.log.WarnContext(ctx, "cannot answer for all addresses", "err", err)
+			h.log.WarnContext(ctx, "cannot announce some addresses", "err", err)
 		}
 		h.listened, h.looked = held, time.Now()
 	}
@@ -61,7 +61,7 @@ func (h *herald) announceHeld(ctx context.Context, held []netip.Addr, may func(n
 				h.log.WarnContext(ctx, "cannot announce an address", "address", a, "err", err)
 			}
 			if was.times == 0 {
-				h.log.InfoContext(ctx, "answers for an address", "address", a)
+				h.log.InfoContext(ctx, "announcing an address", "address", a)
 				h.tell(a)
 			}
 			was = announced{was.times + 1, time.Now()}

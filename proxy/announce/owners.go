@@ -48,7 +48,7 @@ func (a *Announcer) changeOwners(ctx context.Context) {
 	view := a.cfg.Store.Local()
 	c, err := a.readCluster(view)
 	if err != nil {
-		a.log.DebugContext(ctx, "cannot decide who answers for addresses", "err", err)
+		a.log.DebugContext(ctx, "cannot assign addresses to peers", "err", err)
 		return
 	}
 	facts := owner.Facts{Records: readRecords(view), Want: c.Wants(), Present: c.ListPresent()}
@@ -90,7 +90,7 @@ func (a *Announcer) proposeOwner(ctx context.Context, op owner.Op) {
 	}
 	r, err := a.cfg.Store.Propose(ctx, store.Txn{Compare: []store.Compare{{Key: key, ModRevision: store.Revision(op.Revision)}}, Ops: []store.Op{write}})
 	if err != nil {
-		a.log.DebugContext(ctx, "cannot change who answers for an address", "address", op.Address, "err", err)
+		a.log.DebugContext(ctx, "cannot reassign an address", "address", op.Address, "err", err)
 		return
 	}
 	if !r.Succeeded || op.Release {

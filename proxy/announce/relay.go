@@ -85,7 +85,7 @@ func (w *relayWriter) startWatch(ctx context.Context) (stop func()) {
 			w.wake()
 		})
 		if err != nil && ctx.Err() == nil {
-			w.log.WarnContext(ctx, "cannot watch whether relays are removed", "err", err)
+			w.log.WarnContext(ctx, "cannot watch for removed relays", "err", err)
 		}
 	})
 	return func() {

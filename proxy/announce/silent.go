@@ -174,7 +174,7 @@ func (a *Announcer) recordIfSilent(ctx context.Context, p suspect) {
 		still = isMissed(c, isOwner(a.cfg.Store.Local(), p.name))
 	}
 	if leads && known && still && a.changeSilent(ctx, before, store.Op{Key: key, Value: []byte(time.Now().Format(time.RFC3339))}) {
-		a.log.InfoContext(ctx, "a peer is silent, others answer for its addresses", "peer", p.name)
+		a.log.InfoContext(ctx, "a peer is unresponsive, other peers announce its addresses", "peer", p.name)
 	}
 }
 
@@ -202,7 +202,7 @@ func (a *Announcer) changeSilent(ctx context.Context, before *store.KeyValue, op
 	defer cancel()
 	r, err := a.cfg.Store.Propose(ctx, store.Txn{Compare: []store.Compare{{Key: op.Key, ModRevision: revision}}, Ops: []store.Op{op}})
 	if err != nil {
-		a.log.DebugContext(ctx, "cannot change which peers are silent", "key", op.Key, "err", err)
+		a.log.DebugContext(ctx, "cannot update the list of unresponsive peers", "key", op.Key, "err", err)
 	}
 	return err == nil && r.Succeeded
 }

@@ -68,7 +68,7 @@ func (s *Suspicions) Run(ctx context.Context) error {
 		if err := s.followStore(ctx); ctx.Err() != nil {
 			return nil // that is how it ends
 		} else if !errors.Is(err, store.ErrCompacted) {
-			return fmt.Errorf("watch silent peers: %w", err)
+			return fmt.Errorf("watch unresponsive peers: %w", err)
 		}
 	}
 }

@@ -71,14 +71,14 @@ func countProducts(svc *corev1.Service, eps []*discoveryv1.EndpointSlice) (n pro
 // refuseExcess returns one refusal for all that a service loses.
 func refuseExcess(svc *corev1.Service, eps []*discoveryv1.EndpointSlice, over Excess) []Refusal {
 	all := slices.Concat(balancerIPs(svc), parseAddrs(svc.Spec.ExternalIPs))
-	why := "and all other external addresses of the Service are left out: with its ports they make %d pairs, and its namespace may have %d in all. Use fewer ports or addresses"
+	why := "and all other external addresses of the Service are ignored: they make %d address-port pairs, and the limit for its namespace is %d. Use fewer ports or addresses"
 	switch over {
 	case ExternalBackends:
-		why = "and all other external addresses of the Service are left out: with its ports and endpoints they make %d backends, and its namespace may have %d in all. " +
+		why = "and all other external addresses of the Service are ignored: with its ports and endpoints they make %d backends, and the limit for its namespace is %d. " +
 			"Use fewer ports, addresses or endpoints"
 	case InternalBackends:
 		all = clusterIPs(svc)
-		why = "and all other addresses of the Service lead nowhere: its ports and endpoints make %d backends, and its namespace may have %d in all. Use fewer ports or endpoints"
+		why = "and all other addresses of the Service get no backends: its ports and endpoints make %d backends, and the limit for its namespace is %d. Use fewer ports or endpoints"
 	default:
 	}
 	if len(all) == 0 || len(svc.Spec.Ports) == 0 {

@@ -44,9 +44,9 @@ func TestAServiceOverTheBudgetIsNotExpanded(t *testing.T) {
 		refusal          string
 	}{
 		{"within it", newWideService(1, 2), newFullSlices(1, 1), 3, 1000, "[]"},
-		{"too many fronts", newWideService(300, 300), nil, 300, 0, "90000 pairs"},
+		{"too many fronts", newWideService(300, 300), nil, 300, 0, "90000 address-port pairs"},
 		{"too many backends at external addresses", newWideService(1, 501), newFullSlices(1, 1), 1, 1000, "501000 backends"},
-		{"too many at the cluster address", newWideService(100, 1), newFullSlices(6, 100), 100, 0, "lead nowhere: its ports and endpoints make 600000 backends"},
+		{"too many at the cluster address", newWideService(100, 1), newFullSlices(6, 100), 100, 0, "get no backends: its ports and endpoints make 600000 backends"},
 	} {
 		var b render.Budget
 		b.Put("a/a", row.svc, row.eps)

@@ -70,13 +70,13 @@ func (r Reserved) whyRefused(c Claim) string {
 		return ""
 	}
 	if f.Addr == r.VIP {
-		return "is at the virtual address of the API"
+		return "uses the virtual address of the API"
 	}
 	external := c.By == BalancerAddress || c.By == ExternalAddress
 	if external {
 		for _, p := range r.Ranges {
 			if p.Contains(f.Addr) {
-				return fmt.Sprintf("is an address of the cluster's own range %s", p)
+				return fmt.Sprintf("is in the cluster's own address range %s", p)
 			}
 		}
 	}
@@ -85,13 +85,13 @@ func (r Reserved) whyRefused(c Claim) string {
 	}
 	switch {
 	case slices.Contains(r.Ports, lb.Port{Protocol: f.Protocol, Number: f.Port}):
-		return "is a port that the mesh itself listens on"
+		return "is a port that Skein itself listens on"
 	case (external || c.By == HostPort) && ingressclass.FirstGatewayPort <= f.Port && f.Port <= ingressclass.LastGatewayPort:
-		return fmt.Sprintf("is a machine's port from the range of Gateways, %d-%d", ingressclass.FirstGatewayPort, ingressclass.LastGatewayPort)
+		return fmt.Sprintf("is a machine port in the range reserved for Gateways, %d-%d", ingressclass.FirstGatewayPort, ingressclass.LastGatewayPort)
 	case (external || c.By == HostPort) && r.Listening[lb.Port{Protocol: f.Protocol, Number: f.Port}]:
-		return "is a port on which a program of the machine itself listens"
+		return "is a port that a process on the machine already listens on"
 	case external && r.FirstNodePort <= f.Port && f.Port <= r.LastNodePort:
-		return fmt.Sprintf("is a machine's port from the range of node ports, %d-%d", r.FirstNodePort, r.LastNodePort)
+		return fmt.Sprintf("is a machine port in the node port range, %d-%d", r.FirstNodePort, r.LastNodePort)
 	}
 	return ""
 }
@@ -117,7 +117,7 @@ func HostPorts(ports []lb.Service, at Place, all *Claims) ([]Claim, []Refusal) {
 		c := Claim{Service: s, By: HostPort}
 		why := at.Reserved.whyRefused(c)
 		if slices.Contains(at.Own, s.Front.Addr) {
-			why = "is the cluster DNS's address"
+			why = "is the address of the cluster DNS"
 		}
 		node := s.Front
 		node.Addr = netip.IPv4Unspecified()

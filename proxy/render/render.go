@@ -93,11 +93,11 @@ func whyIngressesKeep(c Claim, granted portgrant.External, at Place) string {
 	case c.By != ExternalAddress || !isHTTP || !at.Reserved.Machines[f.Addr] || slices.Contains(granted.Ports, netip.AddrPortFrom(f.Addr, f.Port)):
 		return ""
 	case granted.Decided:
-		return "is a machine's port that the Ingresses have. For another ingress controller, give all Ingresses an ingressClassName of its own"
+		return "is a machine port used by Ingresses. To use another ingress controller, set that controller's ingressClassName on all Ingresses"
 	case at.Adopted[f]:
 		return ""
 	}
-	return "is a machine's port for Ingresses, and waits until external-ip-controller has granted it"
+	return "is a machine port reserved for Ingresses, and is not served until external-ip-controller grants it"
 }
 
 func isProxied(svc *corev1.Service) bool {

@@ -60,7 +60,7 @@ func (p *parser) readPreemptionArgs(path *field.Path, in *configv1.DefaultPreemp
 		Nodes:      int(ptr.Deref(in.MinCandidateNodesAbsolute, 100)),
 	}
 	if c := out.Candidates; c.Nodes < 0 || c.Nodes == 0 && c.Percentage == 0 {
-		p.addErrors(field.Invalid(path.Child("minCandidateNodesAbsolute"), c.Nodes, "must not be negative, nor 0 together with the percentage"))
+		p.addErrors(field.Invalid(path.Child("minCandidateNodesAbsolute"), c.Nodes, "must not be negative, and cannot be 0 if the percentage is 0"))
 	}
 }
 
@@ -114,7 +114,7 @@ func (p *parser) readFitArgs(path *field.Path, in *configv1.NodeResourcesFitArgs
 		p.checkExtendedResource(path.Child("ignoredResources").Index(i), name)
 	}
 	for i, group := range in.IgnoredResourceGroups {
-		p.forbidIf(strings.Contains(group, "/"), path.Child("ignoredResourceGroups").Index(i), "a group is what comes before the slash")
+		p.forbidIf(strings.Contains(group, "/"), path.Child("ignoredResourceGroups").Index(i), "a group name must not contain a slash")
 	}
 	given, at := in.ScoringStrategy, path.Child("scoringStrategy")
 	if given == nil {
@@ -122,7 +122,7 @@ func (p *parser) readFitArgs(path *field.Path, in *configv1.NodeResourcesFitArgs
 	}
 	out.Strategy = &decide.Strategy{Weights: p.readResourceWeights(at.Child("resources"), given.Resources, 100)}
 	ratio := at.Child("requestedToCapacityRatio")
-	p.forbidIf(given.RequestedToCapacityRatio != nil && given.Type != configv1.RequestedToCapacityRatio, ratio, "the type is another one")
+	p.forbidIf(given.RequestedToCapacityRatio != nil && given.Type != configv1.RequestedToCapacityRatio, ratio, "requires type RequestedToCapacityRatio")
 	switch given.Type {
 	case configv1.LeastAllocated:
 		out.Strategy.Shape = decide.Shape{{Utilization: 0, Score: 100}, {Utilization: 100, Score: 0}}
@@ -159,7 +159,7 @@ func (p *parser) readShape(path *field.Path, in []configv1.UtilizationShapePoint
 func (p *parser) readSpreadArgs(path *field.Path, in *configv1.PodTopologySpreadArgs, out *decide.Profile) {
 	switch in.DefaultingType {
 	case "", configv1.SystemDefaulting:
-		p.forbidIf(len(in.DefaultConstraints) > 0, path.Child("defaultConstraints"), "they need defaultingType List")
+		p.forbidIf(len(in.DefaultConstraints) > 0, path.Child("defaultConstraints"), "requires defaultingType List")
 	case configv1.ListDefaulting:
 		out.DefaultConstraints = append([]corev1.TopologySpreadConstraint{}, in.DefaultConstraints...)
 	default:
@@ -176,11 +176,11 @@ func (p *parser) readSpreadArgs(path *field.Path, in *configv1.PodTopologySpread
 		if !slices.Contains(actions, c.WhenUnsatisfiable) {
 			p.addErrors(field.NotSupported(at.Child("whenUnsatisfiable"), c.WhenUnsatisfiable, actions))
 		}
-		p.forbidIf(c.LabelSelector != nil, at.Child("labelSelector"), "a default constraint selects the replicas of each pod")
+		p.forbidIf(c.LabelSelector != nil, at.Child("labelSelector"), "a default constraint always selects the replicas of each pod")
 	}
 }
 
 func (p *parser) readVolumeArgs(path *field.Path, in *configv1.VolumeBindingArgs, out *decide.Profile) {
-	p.forbidIf(in.BindTimeoutSeconds != nil, path.Child("bindTimeoutSeconds"), "the scheduler does not wait for volumes: it decides again when they change")
+	p.forbidIf(in.BindTimeoutSeconds != nil, path.Child("bindTimeoutSeconds"), "the scheduler does not wait for volumes: it retries when they change")
 	out.StorageShape = p.readShape(path.Child("shape"), in.Shape)
 }

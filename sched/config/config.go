@@ -110,9 +110,9 @@ func (p *parser) readPercentage(path *field.Path, value *int32, otherwise int) i
 // refuseProcessFields refuses what configures kube-scheduler as a program of its own.
 func (p *parser) refuseProcessFields(in *configv1.KubeSchedulerConfiguration) {
 	var unset configv1.KubeSchedulerConfiguration
-	p.forbidIf(in.LeaderElection != unset.LeaderElection, field.NewPath("leaderElection"), "the mesh chooses the peer that schedules")
-	p.forbidIf(in.ClientConnection != unset.ClientConnection, field.NewPath("clientConnection"), "the scheduler calls the API within its daemon")
-	p.forbidIf(in.EnableProfiling != nil, field.NewPath("enableProfiling"), "the daemon's flag --profiling decides that")
-	p.forbidIf(in.EnableContentionProfiling != nil, field.NewPath("enableContentionProfiling"), "the daemon's flag --profiling decides that")
-	p.forbidIf(in.DelayCacheUntilActive, field.NewPath("delayCacheUntilActive"), "the scheduler reads the peer's replica, which is always there")
+	p.forbidIf(in.LeaderElection != unset.LeaderElection, field.NewPath("leaderElection"), "the cluster chooses the peer that runs the scheduler")
+	p.forbidIf(in.ClientConnection != unset.ClientConnection, field.NewPath("clientConnection"), "the scheduler calls the API inside the daemon")
+	p.forbidIf(in.EnableProfiling != nil, field.NewPath("enableProfiling"), "use the daemon's --profiling flag")
+	p.forbidIf(in.EnableContentionProfiling != nil, field.NewPath("enableContentionProfiling"), "use the daemon's --profiling flag")
+	p.forbidIf(in.DelayCacheUntilActive, field.NewPath("delayCacheUntilActive"), "the scheduler reads the peer's replica, which is always available")
 }

@@ -33,8 +33,8 @@ func TestWhatIsNotFollowedIsRefusedByName(t *testing.T) {
 		withPlugins("{multiPoint: {enabled: [{name: Coscheduling}]}}"): `multiPoint.enabled[0].name: Unsupported value: "Coscheduling"`,
 		withPlugins("{filter: {enabled: [{name: ImageLocality}]}}"):    "filter.enabled[0].name: Unsupported",
 		withPlugins("{score: {disabled: [{name: Typo}]}}"):             "score.disabled[0].name: Unsupported",
-		withPlugins("{bind: {disabled: [{name: '*'}]}}"):               "DefaultBinder cannot be turned off",
-		withPlugins("{preScore: {disabled: [{name: NodeAffinity}]}}"):  "NodeAffinity cannot be off here while it scores",
+		withPlugins("{bind: {disabled: [{name: '*'}]}}"):               "DefaultBinder cannot be disabled",
+		withPlugins("{preScore: {disabled: [{name: NodeAffinity}]}}"):  "NodeAffinity cannot be disabled here while it is enabled for score",
 
 		withArgs("NodeResourcesFit", "{strategy: {}}"):                                      `unknown field "strategy"`,
 		withArgs("NodeResourcesFit", "{scoringStrategy: {type: Best}}"):                     "scoringStrategy.type: Unsupported",

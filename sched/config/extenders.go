@@ -17,9 +17,9 @@ func (p *parser) readExtenders(all []configv1.Extender) (ignored []string) {
 		case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https":
 			p.addErrors(field.Invalid(at, field.OmitValueType{}, "must be a URL that begins with http:// or https://"))
 		case u.User != nil:
-			p.addErrors(field.Forbidden(at, "a ConfigMap keeps no password secret"))
+			p.addErrors(field.Forbidden(at, "a ConfigMap must not contain a password"))
 		case e.EnableHTTPS && u.Scheme != "https":
-			p.addErrors(field.Invalid(at, e.URLPrefix, "must begin with https:// with enableHTTPS"))
+			p.addErrors(field.Invalid(at, e.URLPrefix, "must begin with https:// when enableHTTPS is set"))
 		}
 		if e.PrioritizeVerb != "" {
 			p.readNumber(path.Child("weight"), e.Weight, 1, 1<<20)
@@ -27,9 +27,9 @@ func (p *parser) readExtenders(all []configv1.Extender) (ignored []string) {
 		if e.HTTPTimeout.Duration < 0 {
 			p.addErrors(field.Invalid(path.Child("httpTimeout"), e.HTTPTimeout.String(), "must not be negative"))
 		}
-		p.forbidIf(e.PreemptVerb != "", path.Child("preemptVerb"), "extenders are not asked about victims")
+		p.forbidIf(e.PreemptVerb != "", path.Child("preemptVerb"), "extenders are not consulted about preemption")
 		p.forbidIf(e.BindVerb != "" && binds, path.Child("bindVerb"), "only one extender can bind")
-		p.forbidIf(e.TLSConfig != nil && len(e.TLSConfig.KeyData) > 0, path.Child("tlsConfig", "keyData"), "a ConfigMap keeps no key secret: use keyFile")
+		p.forbidIf(e.TLSConfig != nil && len(e.TLSConfig.KeyData) > 0, path.Child("tlsConfig", "keyData"), "a ConfigMap must not contain a private key: use keyFile")
 		binds = binds || e.BindVerb != ""
 		for j, r := range e.ManagedResources {
 			p.checkExtendedResource(path.Child("managedResources").Index(j).Child("name"), r.Name)

@@ -103,11 +103,11 @@ func (p *parser) readPlugins(path *field.Path, in *configv1.Plugins, out *decide
 			case point == "score":
 				out.Weights[known.name] = 0
 			case point == "preScore":
-				p.forbidIf(sets.runsPlugin(known.name, "score"), path.Child(point), known.name+" cannot be off here while it scores")
+				p.forbidIf(sets.runsPlugin(known.name, "score"), path.Child(point), known.name+" cannot be disabled here while it is enabled for score")
 			case known.essential:
-				p.addErrors(field.Forbidden(path.Child(point), known.name+" cannot be turned off"))
+				p.addErrors(field.Forbidden(path.Child(point), known.name+" cannot be disabled"))
 			case point == "preFilter":
-				p.forbidIf(sets.runsPlugin(known.name, "filter"), path.Child(point), known.name+" cannot be off here while it filters")
+				p.forbidIf(sets.runsPlugin(known.name, "filter"), path.Child(point), known.name+" cannot be disabled here while it is enabled for filter")
 			case point == "filter":
 				out.DisabledRules[known.name] = true
 			case point == "postFilter":

@@ -49,7 +49,7 @@ func (r *Request) addExtendedResources() error {
 	claim, status := newExtendedClaim(r.pod, claimed)
 	if left.Allocation == nil || !equality.Semantic.DeepEqual(claim.Spec.Devices.Requests, asked) {
 		r.unusable = append(r.unusable, left.Object)
-		return fmt.Errorf("resourceclaim %q of an earlier attempt is to be deleted", left.Object.Name)
+		return fmt.Errorf("resourceclaim %q from an earlier attempt is waiting to be deleted", left.Object.Name)
 	}
 	r.classes, r.claims, r.extended = claimed, append(r.claims, left), status
 	return nil

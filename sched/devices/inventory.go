@@ -91,7 +91,7 @@ func (in *Inventory) newSearch(ctx context.Context) searchFunc {
 		}
 		allocator, err := newAllocator()
 		if err != nil {
-			return nil, fmt.Errorf("make allocator: %w", err)
+			return nil, fmt.Errorf("create allocator: %w", err)
 		}
 		return allocator.Allocate(search, node, claims)
 	}

@@ -113,7 +113,7 @@ func (r *Request) checkClaim(c Claim) error {
 	case c.Object.DeletionTimestamp != nil:
 		return fmt.Errorf("resourceclaim %q is being deleted", c.Object.Name)
 	case len(c.Object.Status.ReservedFor) >= resourcev1.ResourceClaimReservedForMaxSize && !resourceclaim.IsReservedForPod(r.pod, c.Object, false):
-		return fmt.Errorf("resourceclaim %q is in use by as many pods as can share one", c.Object.Name)
+		return fmt.Errorf("resourceclaim %q is already in use by the maximum number of pods", c.Object.Name)
 	case c.Allocation != nil:
 		return nil
 	}

@@ -143,7 +143,7 @@ func (p *planner) advanceMachine(g *group, m *meshv1.Machine) (gone bool) {
 		case node == nil && !listed:
 			return true
 		case node == nil:
-			p.setPhase(m, meshv1.MachineUnregistered, "no node has its name, or its ID as providerID")
+			p.setPhase(m, meshv1.MachineUnregistered, "no node has this machine's name, or its ID as providerID")
 		case isUsable(node):
 			p.setPhase(m, meshv1.MachineReady, m.Message)
 		default:
@@ -178,7 +178,7 @@ func (p *planner) awaitMachine(g *group, m *meshv1.Machine) {
 		}
 		return
 	}
-	g.recordEvent(g.NodeGroup, true, "FailedToScaleUpGroup", "machine %s has not come: %s", m.Name, why)
+	g.recordEvent(g.NodeGroup, true, "FailedToScaleUpGroup", "machine %s failed to join: %s", m.Name, why)
 	if s := &g.plan.Status; s.BackoffUntil == nil || !p.Now.Before(s.BackoffUntil.Time) {
 		s.BackoffUntil = new(metav1.NewTime(p.timestamp().Add(min(firstBackoff<<min(max(s.Failures, 0), 4), longestBackoff))))
 		s.Failures, g.failure = s.Failures+1, why
@@ -194,7 +194,7 @@ func (p *planner) awaitMachine(g *group, m *meshv1.Machine) {
 	// A node that nobody knows the machine of may be this one's, with a vote in the store.
 	if i := slices.IndexFunc(p.Nodes, func(n *corev1.Node) bool { return !p.claimed[n.Name] && !n.CreationTimestamp.Before(&m.Since) }); i >= 0 {
 		p.setPhase(m, meshv1.MachineUnregistered, "")
-		g.recordEvent(g.NodeGroup, true, "Unregistered", "machine %s is not deleted, for it may be node %s: nodes must have the name of their machine, or its ID as providerID", m.Name, p.Nodes[i].Name)
+		g.recordEvent(g.NodeGroup, true, "Unregistered", "machine %s is not deleted, because it may be node %s: a node must have its machine's name, or its machine's ID as providerID", m.Name, p.Nodes[i].Name)
 		return
 	}
 	p.setPhase(m, meshv1.MachineLeaving, why)
@@ -228,7 +228,7 @@ func (p *planner) leaveMesh(g *group, m *meshv1.Machine) {
 
 // keepMachine gives up a machine's removal; the times before the next begin anew.
 func (p *planner) keepMachine(g *group, m *meshv1.Machine, why string) {
-	g.recordEvent(g.NodeGroup, true, "ScaleDownFailed", "machine %s stays: %s", m.Name, why)
+	g.recordEvent(g.NodeGroup, true, "ScaleDownFailed", "machine %s is not removed: %s", m.Name, why)
 	if isUsable(p.nodes[m.Node]) {
 		p.setPhase(m, meshv1.MachineReady, why)
 	} else {
@@ -290,11 +290,11 @@ func (p *planner) findObstacle(g *group) (reason, message string) {
 		if was := meta.FindStatusCondition(g.Status.Conditions, AbleToScaleUp); g.failure == "" && was != nil && was.Reason == "Backoff" {
 			return was.Reason, was.Message
 		}
-		return "Backoff", "in backoff after failed scale-up: " + cmp.Or(g.failure, "a machine has not come")
+		return "Backoff", "in backoff after failed scale-up: " + cmp.Or(g.failure, "a machine failed to join")
 	case g.countHeadroom() == 0:
 		return "MaxSizeReached", "max node group size reached"
 	case p.findTemplate(g) == nil:
-		return "NoTemplate", "it has no ready node, and spec.template.allocatable does not say how large one is"
+		return "NoTemplate", "it has no ready node, and spec.template.allocatable does not specify the size of one"
 	}
 	return "", ""
 }

@@ -259,8 +259,8 @@ func TestWhatKeepsANodeIsSaid(t *testing.T) {
 		"nothing":          {func(*world, *corev1.Pod) {}, "a Draining"},
 		"load":             {func(w *world, _ *corev1.Pod) { w.addPod("a", "1", "") }, "pods request 50 %"},
 		"no room":          {func(w *world, _ *corev1.Pod) { w.addPod("fixed", "3500m", "") }, "app/p0 would fit on no other node"},
-		"a pod that waits": {func(w *world, _ *corev1.Pod) { w.addPod("fixed", "2", ""); w.addPod("", "3", "") }, "will run there"},
-		"least size":       {func(w *world, _ *corev1.Pod) { w.Groups[0].Min = 1 }, "least size"},
+		"a pod that waits": {func(w *world, _ *corev1.Pod) { w.addPod("fixed", "2", ""); w.addPod("", "3", "") }, "needed for pending pods"},
+		"minimum size":     {func(w *world, _ *corev1.Pod) { w.Groups[0].Min = 1 }, "minimum size"},
 		"the group's wish": {func(w *world, _ *corev1.Pod) { w.Groups[0].Spec.ScaleDown.Disabled = true }, "disabled for the group"},
 		"the node's": {func(w *world, _ *corev1.Pod) {
 			w.Nodes[1].Annotations = map[string]string{prefix + "scale-down-disabled": "true"}
@@ -270,7 +270,7 @@ func TestWhatKeepsANodeIsSaid(t *testing.T) {
 		"that is given up":     {annotate("safe-to-evict", "true", bare), "a Draining"},
 		"a local volume":       {scratch, "data in its volume cache"},
 		"that is given up too": {annotate("safe-to-evict-local-volumes", "x, cache", scratch), "a Draining"},
-		"a pod of the system":  {func(_ *world, p *corev1.Pod) { p.Namespace = "kube-system" }, "is of the system"},
+		"a pod of the system":  {func(_ *world, p *corev1.Pod) { p.Namespace = "kube-system" }, "is in kube-system"},
 		"a budget":             {annotate("safe-to-evict", "true", budget), "PodDisruptionBudget b"},
 		"a volume of no pod":   {volume("example.com/node", "a"), "volume data is on its disk"},
 		"not one of the zone":  {volume("topology.kubernetes.io/zone", "z"), "a Draining"},
@@ -299,7 +299,7 @@ func TestMachinesGoOneAtATimeAndLeaveTheMeshBeforeTheyAreDeleted(t *testing.T) {
 		w.addNode(name, "4")
 		w.addPod(name, "1500m", "")
 	}
-	w.expect(0, "", "c Ready pods that wait, or those of a node that goes") // the same room is not counted twice
+	w.expect(0, "", "c Ready it is needed for pending pods, or for the pods of a node") // the same room is not counted twice
 	w.expect(10*time.Minute, "", "a Draining", "b Ready")
 	w.expect(0, "evict p1", "b Ready")
 	w.Pods[1].Spec.NodeName = "fixed"
@@ -309,7 +309,7 @@ func TestMachinesGoOneAtATimeAndLeaveTheMeshBeforeTheyAreDeleted(t *testing.T) {
 	w.expect(0, "delete a", "b Draining")
 	w.endCall(plan.Delete, "a", errors.New("busy"))
 	w.Pods[2].Annotations = map[string]string{"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"}
-	w.expect(0, "", "a Deleting busy", "machine b stays")
+	w.expect(0, "", "a Deleting busy", "machine b is not removed")
 	if taints := w.Nodes[1].Spec.Taints; len(taints) > 0 {
 		t.Errorf("b has %v", taints)
 	}
@@ -393,7 +393,7 @@ func TestAMachineThatJoinsWhileItsDeletionFailsKeepsItsData(t *testing.T) {
 	w.Groups[0].Status.Machines = []meshv1.Machine{{Name: "a", ID: "a", Phase: meshv1.MachineDeleting}}
 	w.addNode("a", "4")
 	w.addPod("a", "1", "volumes: [{name: d, hostPath: {path: /d}}]")
-	w.expect(0, "", "machine a stays")
+	w.expect(0, "", "machine a is not removed")
 }
 
 func TestAFailedCreateDoesNotCostAnotherItsMachine(t *testing.T) {

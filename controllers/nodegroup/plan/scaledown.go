@@ -75,7 +75,7 @@ func (p *planner) scaleDown() {
 func (p *planner) beginRemoval(g *group, m *meshv1.Machine, phase meshv1.MachinePhase, why string) {
 	p.setPhase(m, phase, "")
 	g.recordEvent(g.NodeGroup, false, "ScaleDown", "removing node %s, which is %s", m.Node, why)
-	g.recordEvent(p.nodes[m.Node], false, "ScaleDown", "the cluster autoscaler removes the node, which is %s", why)
+	g.recordEvent(p.nodes[m.Node], false, "ScaleDown", "the cluster autoscaler is removing the node, which is %s", why)
 }
 
 // findNeed returns why a machine must stay, "" if it need not; then its pods are elsewhere in
@@ -86,17 +86,17 @@ func (p *planner) findNeed(g *group, m *meshv1.Machine, spared int32) string {
 	switch {
 	case why != "":
 	case !ready && 2*len(slices.DeleteFunc(slices.Clone(p.Nodes), isUsable)) > len(p.Nodes):
-		why = "most nodes are not ready: the fault is hardly theirs"
+		why = "most nodes are not ready, so the cause is probably not this node"
 	case !ready && g.countMachines(meshv1.MachineUnready) > max(g.countMachines(meshv1.MachineReady), 1):
-		why = "most nodes of the group are not ready: the fault is hardly theirs"
+		why = "most nodes of the group are not ready, so the cause is probably not this node"
 	case !ready:
 		why = p.findPodWithData(node)
 	case g.findInstance(m) == nil:
 		why = "the provider does not list it"
 	case g.countMachines(meshv1.MachineReady)-spared <= g.minSize():
-		why = "the group needs it for its least size"
+		why = "the group needs it to keep its minimum size"
 	case p.wanted[m.Node]:
-		why = "pods that wait, or those of a node that goes, will run there"
+		why = "it is needed for pending pods, or for the pods of a node that is being removed"
 	default:
 		why = cmp.Or(p.findLoad(g, node), p.findUnmovablePod(node, true))
 	}
@@ -169,7 +169,7 @@ func (p *planner) findLoad(g *group, node *corev1.Node) string {
 	percent := *g.Spec.ScaleDown.UtilizationPercent
 	for name, amount := range requested {
 		if all := node.Status.Allocatable[name]; amount > 0 && 100*amount >= float64(percent)*all.AsApproximateFloat64() {
-			return fmt.Sprintf("pods request %d %% of it or more", percent)
+			return fmt.Sprintf("pods request %d %% or more of its capacity", percent)
 		}
 	}
 	return ""
@@ -193,14 +193,14 @@ func (p *planner) findUnmovablePod(node *corev1.Node, withBudgets bool) string {
 		var why string
 		switch wish := pod.Annotations[safeToEvict]; {
 		case withBudgets && spent >= 0:
-			why = "is held by PodDisruptionBudget " + budgets[spent].Name
+			why = "is protected by PodDisruptionBudget " + budgets[spent].Name
 		case wish == "true":
 		case wish == "false" || wish == "on-completion":
 			why = "has the annotation " + safeToEvict + "=" + wish
 		case metav1.GetControllerOfNoCopy(pod) == nil:
-			why = "has no controller that would make it anew"
+			why = "has no controller that would recreate it"
 		case pod.Namespace == metav1.NamespaceSystem && len(budgets) == 0:
-			why = "is of the system and has no PodDisruptionBudget"
+			why = "is in kube-system and has no PodDisruptionBudget"
 		case findLocalVolume(pod) != "":
 			why = "has data in its volume " + findLocalVolume(pod)
 		}
@@ -269,7 +269,7 @@ func (p *planner) drainMachine(g *group, m *meshv1.Machine) {
 		why = p.movePods(node)
 	}
 	if why == "" && p.Now.Sub(m.Since.Time) > drainTimeout {
-		why = fmt.Sprintf("its pods have not ended within %v", drainTimeout)
+		why = fmt.Sprintf("its pods did not terminate within %v", drainTimeout)
 	}
 	switch {
 	case why != "":
@@ -279,7 +279,7 @@ func (p *planner) drainMachine(g *group, m *meshv1.Machine) {
 		p.setPhase(m, meshv1.MachineLeaving, "")
 		g.plan.Calls = append(g.plan.Calls, Call{Leave, *m})
 	default:
-		m.Message = fmt.Sprintf("%d pod(s) have not ended", len(left))
+		m.Message = fmt.Sprintf("%d pod(s) have not terminated", len(left))
 		g.plan.Evict = append(g.plan.Evict, slices.DeleteFunc(left, func(pod *corev1.Pod) bool { return pod.DeletionTimestamp != nil })...)
 	}
 }

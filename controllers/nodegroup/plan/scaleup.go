@@ -55,7 +55,7 @@ func staysWithNode(pod *corev1.Pod) bool {
 func (p *planner) scaleUp() map[*corev1.Pod]string {
 	for _, g := range p.groups {
 		if reason, _ := p.findObstacle(g); (reason == "" || reason == "NoTemplate") && g.size() < g.minSize() {
-			p.addMachines(g, min(g.minSize()-g.size(), g.countHeadroom()), "its least size")
+			p.addMachines(g, min(g.minSize()-g.size(), g.countHeadroom()), "its minimum size")
 		}
 	}
 	waiting := p.placeWaitingPods()
@@ -73,7 +73,7 @@ func (p *planner) scaleUp() map[*corev1.Pod]string {
 			break
 		}
 		o := p.tryGroup(best.group, waiting)
-		p.addMachines(o.group, int32(len(o.nodes)), fmt.Sprintf("%d pod(s) that found no room", len(o.helped)))
+		p.addMachines(o.group, int32(len(o.nodes)), fmt.Sprintf("%d unschedulable pod(s)", len(o.helped)))
 		for _, pod := range o.helped {
 			o.group.recordEvent(pod, false, "TriggeredScaleUp", "pod triggered scale-up: node group %s grows to %d", o.group.Name, o.group.size())
 		}
@@ -175,7 +175,7 @@ func (p *planner) tryGroup(g *group, waiting []*corev1.Pod) *option {
 	o := &option{group: g, refusals: map[*corev1.Pod]string{}}
 	reason, obstacle := p.findObstacle(g)
 	if reason == "ProviderFailed" || reason == "Backoff" { // whoever owns a pod may not read the provider's words
-		obstacle = map[string]string{"ProviderFailed": "its provider fails", "Backoff": "in backoff after failed scale-up"}[reason]
+		obstacle = map[string]string{"ProviderFailed": "its provider is failing", "Backoff": "in backoff after failed scale-up"}[reason]
 	}
 	template := p.findTemplate(g)
 	var empty *corev1.Node // one for all pods that it refuses
@@ -301,5 +301,5 @@ func (p *planner) addMachines(g *group, n int32, why string) {
 		m := &meshv1.Machine{Name: g.Name + "-" + p.Suffix(), Phase: meshv1.MachineComing, Since: p.timestamp()}
 		g.machines, g.plan.Calls = append(g.machines, m), append(g.plan.Calls, Call{Create, *m})
 	}
-	g.recordEvent(g.NodeGroup, false, "ScaledUpGroup", "%d machine(s) more, %d in all, for %s", n, g.size(), why)
+	g.recordEvent(g.NodeGroup, false, "ScaledUpGroup", "adding %d machine(s), %d in total, for %s", n, g.size(), why)
 }

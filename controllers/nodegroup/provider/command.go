@@ -73,7 +73,7 @@ func (c *command) Delete(ctx context.Context, m meshv1.Machine, _ int, _ metav1.
 
 func checkName(name string) error {
 	if ok, _ := regexp.MatchString(plainName, name); !ok || strings.Contains(name+"/", "/../") { // the expression is valid
-		return fmt.Errorf("%.80q is no name", name)
+		return fmt.Errorf("%.80q is not a valid name", name)
 	}
 	return nil
 }
@@ -108,7 +108,7 @@ func (c *command) run(ctx context.Context, env []string, token string, args ...s
 		return "", fmt.Errorf("%s: %w: %s", what, cmp.Or(ctx.Err(), err), strings.ToValidUTF8(text[max(len(text)-maxComplaint, 0):], ""))
 	}
 	if out.cut && args[0] == "list" {
-		return "", fmt.Errorf("%s: it prints too much", what)
+		return "", fmt.Errorf("%s: its output is too large", what)
 	}
 	return string(out.kept), nil
 }

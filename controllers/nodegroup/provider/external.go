@@ -46,7 +46,7 @@ func newExternal(dir string, s settings, group string) (*external, error) {
 		return nil, fmt.Errorf("provider at %s: key, cert and cacert are required", s.Address)
 	}
 	if s.FullPeers {
-		return nil, fmt.Errorf("provider at %s: fullPeers is for commands; this one brings its own join token", s.Address)
+		return nil, fmt.Errorf("provider at %s: fullPeers applies only to command providers; this provider supplies its own join token", s.Address)
 	}
 	locate := func(name string) string {
 		if filepath.IsAbs(name) {
@@ -59,7 +59,7 @@ func newExternal(dir string, s settings, group string) (*external, error) {
 	roots := x509.NewCertPool()
 	pem, err := os.ReadFile(locate(s.CACert))
 	if err == nil && !roots.AppendCertsFromPEM(pem) {
-		err = errors.New("cacert has no certificate")
+		err = errors.New("cacert contains no certificate")
 	}
 	if err := cmp.Or(timeErr, pairErr, err); err != nil {
 		return nil, fmt.Errorf("provider at %s: %w", s.Address, err)

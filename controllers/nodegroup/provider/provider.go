@@ -59,7 +59,7 @@ type settings struct {
 // names, or else the program NAME there.
 func Find(dir, name, id string) (Provider, error) {
 	if len(validation.IsDNS1123Label(name)) > 0 {
-		return nil, fmt.Errorf("provider %q: that is no name", name)
+		return nil, fmt.Errorf("provider %q: not a valid name", name)
 	}
 	program := filepath.Join(dir, name)
 	var s settings
@@ -77,7 +77,7 @@ func Find(dir, name, id string) (Provider, error) {
 		return newExternal(dir, s, id)
 	}
 	if filepath.Clean(id) != id { // a program may make a path of it
-		return nil, fmt.Errorf("id %q: no part between slashes may be empty, . or .. for a command", id)
+		return nil, fmt.Errorf("id %q: for a command provider, no part between slashes may be empty, . or ..", id)
 	}
 	if err := rootfile.Check(program); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("there is no provider %s in %s; every full peer needs it", name, dir)

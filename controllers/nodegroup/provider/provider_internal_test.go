@@ -60,7 +60,7 @@ esac`), 0o700))
 	must(t, err)
 	must(t, p.Create(t.Context(), "good", invite))
 	must(t, p.Delete(t.Context(), meshv1.Machine{Name: "good", ID: "m1"}, 0, metav1.ObjectMeta{}))
-	expectError(t, p.Delete(t.Context(), meshv1.Machine{Name: "--all"}, 0, metav1.ObjectMeta{}), "is no name")
+	expectError(t, p.Delete(t.Context(), meshv1.Machine{Name: "--all"}, 0, metav1.ObjectMeta{}), "is not a valid name")
 	log, _ := os.ReadFile(filepath.Join(dir, "log"))
 	if diff := cmp.Diff("create big good full-false 192.0.2.1:6443 []\ncreate big bad full-false 192.0.2.1:6443 []\n"+
 		"create big good full-true 192.0.2.1:6443 []\ndelete big m1\n", string(log)); diff != "" {
@@ -83,7 +83,7 @@ func TestOnlyWhatTheAdministratorHasPutThereIsRun(t *testing.T) {
 	program := filepath.Join(dir, "rack")
 	must(t, os.WriteFile(program, nil, 0o700))
 	find := func(name string) error { _, err := Find(dir, name, "g"); return err }
-	expectError(t, find("../../bin/sh"), "no name")
+	expectError(t, find("../../bin/sh"), "not a valid name")
 	expectError(t, find("other"), "there is no provider other")
 	for _, id := range []string{"a/../../etc", "big/.", "big/"} {
 		_, err := Find(dir, "rack", id)
