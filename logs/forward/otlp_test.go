@@ -102,8 +102,9 @@ func TestOTLPWaitsForAsLongAsRetryAfterSays(t *testing.T) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	})
-	if want := []int{0, 20, 120, 720, 728}; !slices.Equal(seconds, want) {
-		t.Errorf("requests after %v s, want %v", seconds, want)
+	// "soon" is no valid value, so the last pause is the backoff's: 8 s, less up to a quarter of jitter.
+	if want := []int{0, 20, 120, 720}; len(seconds) != 5 || !slices.Equal(seconds[:4], want) || seconds[4] < 726 || seconds[4] > 728 {
+		t.Errorf("requests after %v s, want %v and one after 726 to 728 s", seconds, want)
 	}
 }
 
