@@ -16,12 +16,12 @@ func TestTheFirstPageWorksOnAStockServerAndSurvivesAReboot(t *testing.T) {
 	}
 	const bundle = "/skein-amd64.airgap.tar"
 	m := vm.NewNetwork(t).Boot(t, vm.Spec{Files: vm.Files{"/root" + bundle: {From: release(t, "HEAD") + bundle}}})
-	page := readCommands(t, "quickstart.md")
+	page := readExamples(t, "quickstart.md")
 	last := len(page) - 1 // it takes all away
-	for _, block := range page[:last] {
-		m.Run(block)
+	for _, e := range page[:last] {
+		m.Run(e.commands)
 	}
 	m.Reboot()
 	m.Run("try systemctl is-active skein; try skein exec client -- wget -qO- http://hello")
-	m.Run(page[last])
+	m.Run(page[last].commands)
 }

@@ -6,11 +6,8 @@ import (
 	"cmp"
 	"fmt"
 	"os"
-	"path"
 	"regexp"
 	"runtime"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 )
@@ -21,61 +18,6 @@ const (
 	// listContainers prints which containers of examples/hello run, and since when.
 	listContainers = "skein get pods -l app=hello -o jsonpath='{..containerID}'"
 )
-
-// readCommands returns the blocks of commands of a page that are marked as a shell's.
-func readCommands(t *testing.T, page string) (blocks []string) {
-	t.Helper()
-	text, err := os.ReadFile("../../docs/" + page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range regexp.MustCompile("(?s)\n```sh\n(.*?)```").FindAllSubmatch(text, -1) {
-		blocks = append(blocks, string(m[1]))
-	}
-	if len(blocks) == 0 {
-		t.Fatalf("%s has no commands", page)
-	}
-	return blocks
-}
-
-func TestTheFirstPageWorksOnAFreshDebian(t *testing.T) { runPages(t) }
-
-func TestThePagesWorkOnAFreshDebian(t *testing.T) {
-	runPages(t, "guides/expose.md", "guides/ingress.md", "guides/dns.md", "guides/pod-network.md", "guides/api-address.md", "guides/storage.md", "operate/backup.md", "operate/logs.md", "operate/keys.md", "operate/security.md")
-}
-
-// runPages runs the first page, and before its last step, which takes all away, the others.
-func runPages(t *testing.T, others ...string) {
-	t.Helper()
-	from := release(t, "HEAD")
-	m := bootMachines(t, 1)[0]
-	m.receive("/root", from+"/skein-"+runtime.GOARCH+".airgap.tar")
-	m.receive("/root/examples/cis", "examples/cis/*")
-	first := readCommands(t, "quickstart.md")
-	blocks := slices.Clone(first[:len(first)-1])
-	for _, page := range others {
-		blocks = append(blocks, readCommands(t, page)...)
-	}
-	for _, block := range append(blocks, first[len(first)-1]) {
-		begin := time.Now()
-		out := m.run(strings.ReplaceAll(block, "amd64", runtime.GOARCH))
-		t.Logf("%s%s\n(%.1f s)", block, out, time.Since(begin).Seconds())
-	}
-	m.run("! [ -e /usr/bin/skein ] && [ ! -e /var/lib/skein/peer.json ]")
-}
-
-// TestThePagesLabsWork runs the pages whose commands are for a checkout, each in one shell.
-func TestThePagesLabsWork(t *testing.T) {
-	if _, err := os.Stat("/var/lib/skein-lab/kubeconfig.yaml"); err == nil {
-		t.Fatal("the pages would take your lab away: `make down` first")
-	}
-	for _, page := range []string{"../README.md", "lab.md", "guides/clouds.md", "guides/multi-cluster.md"} {
-		t.Run(path.Base(page), func(t *testing.T) {
-			t.Cleanup(func() { host(t, "make down; bin/skein lab --lab-dir /var/lib/skein-west down") })
-			t.Log(host(t, "set -x\n%s", strings.Join(readCommands(t, page), "")))
-		})
-	}
-}
 
 func TestAReleaseIsCheckedInstalledAndWatched(t *testing.T) {
 	from := release(t, "HEAD")
