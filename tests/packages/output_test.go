@@ -33,7 +33,7 @@ var varying = []struct {
 	{regexp.MustCompile(`\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b`), "<id>"},
 	{regexp.MustCompile(`-[bcdfghjklmnpqrstvwxz24-9]{5,10}\b`), "-<id>"}, // the alphabet of generated names
 	{regexp.MustCompile(`\b[0-9a-f]{8,}\b`), "<id>"},
-	{regexp.MustCompile(`\b(\d+(\.\d+)?(ms|s|m|h|d))+\b`), "<age>"},
+	{regexp.MustCompile(`\b(\d+(\.\d+)? ?(ms|s|m|h|d))+\b`), "<age>"},
 	{regexp.MustCompile(`:3[0-2]\d{3}/`), ":<node port>/"},
 }
 
@@ -83,6 +83,7 @@ func TestOutputIsComparedExceptForWhatVaries(t *testing.T) {
 	}{
 		{"no output is shown", "", "anything", true},
 		{"columns and empty lines", "NAME  AGE\n\nweb   4s\n", "NAME AGE\nweb 2m30s", true},
+		{"a duration", "Ready after 7.5 s", "Ready after 12 s", true},
 		{"a pod's name", "hello-6466f7c755-pcz6p", "hello-5d9c8b7f6-x7jct", true},
 		{"ids", "cluster 23791160 pvc-139e0c2a-1111-4222-8333-0123456789ab", "cluster 0a1b2c3d pvc-00000000-aaaa-4bbb-8ccc-ba9876543210", true},
 		{"a version", "Skein v1.37.0+skein.0a1b2c3", "Skein v1.37.1", true},

@@ -72,7 +72,10 @@ func runPages(t *testing.T, others ...string) {
 	}
 	first := readExamples(t, "quickstart.md")
 	last := len(first) - 1
-	run("quickstart.md", first[:last])
+	run("quickstart.md", first[:1]) // it installs
+	// Without a name server the commands warn, and volumes would get no room if this machine's disk is rather full.
+	m.run("echo nameserver 198.18.0.1 >/etc/resolv.conf; echo 'eviction-hard: {nodefs.available: 1Gi, imagefs.available: 1Gi}' >>/etc/skein/config.yaml")
+	run("quickstart.md", first[1:last])
 	for _, page := range others {
 		run(page, readExamples(t, page))
 	}
