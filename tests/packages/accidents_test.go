@@ -43,7 +43,7 @@ func TestThePagesHelpAfterAccidents(t *testing.T) {
 	first.await("skein get node m3 | grep NotReady")
 	first.run(strings.ReplaceAll(readIndented(t, "operate/keys.md", "skein remove"), "node3", stolen.name))
 	first.await("skein describe pod db-0 | grep -F \"didn't match PersistentVolume's node affinity\"")
-	first.run(readIndented(t, "guides/storage.md", "skein delete pvc"))
+	first.run(readIndented(t, "guides/storage.md", "skein delete pvc data"))
 	first.await("skein exec db-0 -- touch /data/new")
 
 	t.Log("two of three burn")
