@@ -7,11 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"time"
 
-	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // DefaultListen is the address on which a guard answers probes of its machine.
@@ -75,11 +74,7 @@ type Config struct {
 
 // Save writes cfg for [Load], readable by its owner only.
 func (cfg Config) Save(path string) error {
-	b, err := json.MarshalIndent(cfg, "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode guard configuration: %w", err)
-	}
-	if err := atomicfile.Write(path, b, 0o600); err != nil {
+	if err := statefile.Write(path, cfg, statefile.Indented); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	return nil
@@ -87,13 +82,9 @@ func (cfg Config) Save(path string) error {
 
 // Load reads what [Config.Save] wrote.
 func Load(path string) (Config, error) {
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return Config{}, fmt.Errorf("read guard configuration: %w", err)
-	}
 	var cfg Config
-	if err := json.Unmarshal(b, &cfg); err != nil {
-		return Config{}, fmt.Errorf("decode guard configuration %s: %w", path, err)
+	if err := statefile.Read(path, &cfg); err != nil {
+		return Config{}, fmt.Errorf("read guard configuration: %w", err)
 	}
 	return cfg, nil
 }

@@ -14,9 +14,9 @@ import (
 	"sync"
 	"time"
 
-	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/fencing"
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/internal/lib/statefile"
 	"skein.dev/skein/link"
 )
 
@@ -41,14 +41,7 @@ func leasePeersPath(stateDir string) string { return filepath.Join(stateDir, "le
 
 // Save writes p for the watchdog of stateDir, unless it is there already.
 func (p LeasePeers) Save(stateDir string) error {
-	b, err := json.Marshal(p)
-	if err != nil {
-		return fmt.Errorf("encode the watchdog's peers: %w", err)
-	}
-	if old, err := os.ReadFile(leasePeersPath(stateDir)); err == nil && string(old) == string(b) {
-		return nil
-	}
-	return atomicfile.Write(leasePeersPath(stateDir), b, 0o600)
+	return statefile.Write(leasePeersPath(stateDir), p, statefile.IfChanged)
 }
 
 // renewer asks the full peers to renew the lease. Any of them can: whoever answers first.
@@ -83,11 +76,7 @@ const (
 // askForRenewal returns for how long the lease is valid from the time asked on.
 func (r *renewer) askForRenewal(ctx context.Context) (d time.Duration, asked fencing.Uptime, err error) {
 	var p LeasePeers
-	b, err := os.ReadFile(leasePeersPath(r.cfg.StateDir))
-	if err == nil {
-		err = json.Unmarshal(b, &p)
-	}
-	if err != nil {
+	if err := statefile.Read(leasePeersPath(r.cfg.StateDir), &p); err != nil {
 		return 0, 0, fmt.Errorf("read lease peers: %w", err)
 	}
 	if p.LeaseTime == 0 || len(p.Peers) == 0 {

@@ -1,7 +1,6 @@
 package guard
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -10,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // processRecord is the file of guarded processes, from which the next guard adopts them.
@@ -37,14 +36,12 @@ type recordedProcess struct {
 // So does one that cannot be decoded: only a power cut leaves such a file (package atomicfile).
 func openRecord(dir, boot string) (*processRecord, error) {
 	r := &processRecord{path: filepath.Join(dir, "guard-processes.json"), data: recordData{BootID: boot, Processes: map[string]recordedProcess{}}}
-	b, err := os.ReadFile(r.path)
-	if errors.Is(err, os.ErrNotExist) {
-		return r, nil
-	} else if err != nil {
-		return nil, fmt.Errorf("read guard record: %w", err)
-	}
 	var old recordData
-	if json.Unmarshal(b, &old) == nil && old.BootID == boot && old.Processes != nil {
+	switch err := statefile.Read(r.path, &old); {
+	case errors.Is(err, os.ErrNotExist), statefile.IsDamaged(err): // the record starts empty
+	case err != nil:
+		return nil, fmt.Errorf("read guard record: %w", err)
+	case old.BootID == boot && old.Processes != nil:
 		r.data = old
 	}
 	return r, nil
@@ -61,11 +58,7 @@ func (r *processRecord) saveProcess(name string, e recordedProcess) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.data.Processes[name] = e
-	b, err := json.Marshal(r.data)
-	if err != nil {
-		return fmt.Errorf("encode guard record: %w", err)
-	}
-	if err := atomicfile.Write(r.path, b, 0o600); err != nil {
+	if err := statefile.Write(r.path, r.data, statefile.Unsynced); err != nil {
 		return fmt.Errorf("write guard record: %w", err)
 	}
 	return nil

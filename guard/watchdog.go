@@ -2,7 +2,6 @@ package guard
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,10 +16,10 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/fencing"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/internal/lib/change"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // WatchdogArg is the argument with which the guard's program becomes the watchdog, before the name
@@ -88,15 +87,9 @@ func watchdogStatePath(stateDir string) string { return filepath.Join(stateDir, 
 // readWatchdogState returns the state that a watchdog of this boot has left, or an empty one.
 func readWatchdogState(stateDir, boot string) (watchdogState, error) {
 	fresh := watchdogState{BootID: boot, Pods: map[string]FencedPod{}}
-	b, err := os.ReadFile(watchdogStatePath(stateDir))
-	if errors.Is(err, os.ErrNotExist) {
-		return fresh, nil
-	} else if err != nil {
-		return fresh, fmt.Errorf("read watchdog's state: %w", err)
-	}
 	var old watchdogState
-	if err := json.Unmarshal(b, &old); err != nil {
-		return fresh, fmt.Errorf("decode watchdog's state: %w", err)
+	if err := statefile.ReadIfExists(watchdogStatePath(stateDir), &old); err != nil {
+		return fresh, fmt.Errorf("read watchdog's state: %w", err)
 	}
 	if old.BootID != boot || old.Pods == nil {
 		return fresh, nil
@@ -295,11 +288,7 @@ func (w *watchdog) setTimerLocked() error {
 }
 
 func (w *watchdog) saveLocked() error {
-	b, err := json.Marshal(w.state)
-	if err != nil {
-		return fmt.Errorf("encode watchdog's state: %w", err)
-	}
-	return atomicfile.Write(w.path, b, 0o600)
+	return statefile.Write(w.path, w.state, statefile.Unsynced)
 }
 
 // enforceLease kills the pods each time that the lease runs out, and until there is another one

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/ecdsa"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // Dir is the directory that holds a peer's keyring and certificates:
@@ -306,22 +306,18 @@ func (d Dir) readFile(name string) ([]byte, error) {
 }
 
 func (d Dir) readJSON(name string, into any) error {
-	data, err := d.readFile(name)
-	if err != nil {
-		return err
-	}
-	if err := json.Unmarshal(data, into); err != nil {
-		return fmt.Errorf("read keyring: decode %s: %w", name, err)
+	if err := statefile.Read(filepath.Join(string(d), name), into); err != nil {
+		return fmt.Errorf("read keyring: %w", err)
 	}
 	return nil
 }
 
 func (d Dir) writeJSON(name string, v any) error {
-	data, err := json.MarshalIndent(v, "", "  ")
-	if err != nil {
-		return fmt.Errorf("write keyring: encode %s: %w", name, err)
+	path := filepath.Join(string(d), name)
+	if err := statefile.Write(path, v, statefile.Synced|statefile.Indented|statefile.FinalNewline); err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
 	}
-	return d.replaceFile(name, append(data, '\n'))
+	return nil
 }
 
 func (d Dir) removeFile(name string) error {

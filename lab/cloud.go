@@ -3,10 +3,8 @@ package lab
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"net"
 	"net/netip"
@@ -22,7 +20,7 @@ import (
 	cloudprovider "k8s.io/cloud-provider"
 	cloudapi "k8s.io/cloud-provider/api"
 
-	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // ListenAsCloud opens the socket of a lab that was made as a cloud, in place of one that was left. For
@@ -70,11 +68,7 @@ type cloudState struct {
 func OpenCloud(ctx context.Context, dir string) (*Cloud, error) {
 	c := &Cloud{dir: dir, listeners: map[netip.AddrPort]net.Listener{}}
 	c.kept = cloudState{Routes: map[string]cloudprovider.Route{}, Balancers: map[string]balancer{}}
-	raw, err := os.ReadFile(c.statePath())
-	if err == nil {
-		err = json.Unmarshal(raw, &c.kept)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := statefile.ReadIfExists(c.statePath(), &c.kept); err != nil {
 		return nil, fmt.Errorf("read the lab's cloud: %w", err)
 	}
 	if err := c.syncListenersLocked(ctx); err != nil {
@@ -97,11 +91,7 @@ func (c *Cloud) Close() {
 func (c *Cloud) statePath() string { return filepath.Join(c.dir, "cloud.json") }
 
 func (c *Cloud) saveLocked() error {
-	raw, err := json.Marshal(c.kept)
-	if err == nil {
-		err = atomicfile.Write(c.statePath(), raw, 0o600)
-	}
-	if err != nil {
+	if err := statefile.Write(c.statePath(), c.kept, statefile.Unsynced); err != nil {
 		return fmt.Errorf("write the lab's cloud: %w", err)
 	}
 	return nil

@@ -1,11 +1,10 @@
 package lab
 
 import (
-	"encoding/json"
 	"fmt"
 	"path/filepath"
 
-	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // Commands makes the command lines that act on a peer. Each runs in the
@@ -58,11 +57,7 @@ func writeConfig(p Peer) error {
 	for name, value := range p.Settings {
 		flags[name] = value
 	}
-	text, err := json.MarshalIndent(flags, "", "  ")
-	if err == nil {
-		err = atomicfile.Write(p.ConfigFile(), append(text, '\n'), 0o600)
-	}
-	if err != nil {
+	if err := statefile.Write(p.ConfigFile(), flags, statefile.Indented|statefile.FinalNewline); err != nil {
 		return fmt.Errorf("write configuration of %s: %w", p.Name, err)
 	}
 	return nil

@@ -2,19 +2,17 @@ package lab
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
-	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // Peer is one peer of a lab.
@@ -128,26 +126,22 @@ func (s *state) freeAddress() (netip.Addr, error) {
 }
 
 func readState(dir string) (*state, error) {
-	data, err := os.ReadFile(statePath(dir))
+	var s state
+	err := statefile.Read(statePath(dir), &s)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, hint.Add(fmt.Errorf("lab in %s: %w", dir, ErrNoLab), "`skein lab up` creates one")
 	}
+	if statefile.IsDamaged(err) {
+		return nil, hint.Add(fmt.Errorf("read lab: %w", err), "`skein lab down` removes it")
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read lab: %w", err)
-	}
-	var s state
-	if err := json.Unmarshal(data, &s); err != nil {
-		return nil, hint.Add(fmt.Errorf("read lab: decode %s: %w", statePath(dir), err), "`skein lab down` removes it")
 	}
 	return &s, nil
 }
 
 func (l *Lab) writeState(s *state) error {
-	data, err := json.MarshalIndent(s, "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode lab: %w", err)
-	}
-	if err := atomicfile.Write(statePath(l.cfg.Dir), append(data, '\n'), 0o600); err != nil {
+	if err := statefile.Write(statePath(l.cfg.Dir), s, statefile.Indented|statefile.FinalNewline); err != nil {
 		return fmt.Errorf("write lab: %w", err)
 	}
 	return nil

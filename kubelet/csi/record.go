@@ -1,7 +1,6 @@
 package csi
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -13,6 +12,7 @@ import (
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/attachment"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // recordFile is written beside the mount point of each volume. Its name and
@@ -48,14 +48,10 @@ func (r *volumeRecord) uniqueName() corev1.UniqueVolumeName {
 
 // writeTo writes the record into the volume's directory in one step.
 func (r *volumeRecord) writeTo(dir string) error {
-	b, err := json.Marshal(r)
-	if err != nil {
-		return fmt.Errorf("encode record of volume: %w", err)
-	}
 	if err := atomicfile.MkdirAll(dir, 0o750); err != nil {
 		return fmt.Errorf("make directory of volume: %w", err)
 	}
-	if err := atomicfile.WriteSynced(filepath.Join(dir, recordFile), b, 0o600); err != nil {
+	if err := statefile.Write(filepath.Join(dir, recordFile), r, statefile.Synced); err != nil {
 		return fmt.Errorf("write record of volume: %w", err)
 	}
 	return nil
@@ -75,19 +71,16 @@ func (p *Plugins) readRecordsIn(dir string) (map[string]*volumeRecord, error) {
 	}
 	out := make(map[string]*volumeRecord, len(files))
 	for _, f := range files {
-		b, err := os.ReadFile(f)
-		if errors.Is(err, os.ErrNotExist) {
-			continue // unmounted meanwhile
-		}
-		if err != nil {
-			return nil, fmt.Errorf("read record of volume: %w", err)
-		}
 		r := &volumeRecord{}
-		if err := json.Unmarshal(b, r); err != nil {
+		switch err := statefile.Read(f, r); {
+		case errors.Is(err, os.ErrNotExist): // unmounted meanwhile
+		case statefile.IsDamaged(err):
 			p.cfg.Log.Warn("record of a volume is damaged and not used", "path", f, "err", err)
-			continue
+		case err != nil:
+			return nil, fmt.Errorf("read record of volume: %w", err)
+		default:
+			out[filepath.Dir(f)] = r
 		}
-		out[filepath.Dir(f)] = r
 	}
 	return out, nil
 }

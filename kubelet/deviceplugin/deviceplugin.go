@@ -16,7 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"skein.dev/skein/kubelet/statefile"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // Config of [Plugins]. All fields are required.

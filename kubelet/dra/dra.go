@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
-	"skein.dev/skein/kubelet/statefile"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // Config of [Drivers]. All fields are required.

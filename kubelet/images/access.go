@@ -3,10 +3,7 @@ package images
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +14,7 @@ import (
 	"k8s.io/kubelet/config/v1beta1"
 
 	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/lib/statefile"
 	"skein.dev/skein/kubelet/credentials"
 )
 
@@ -81,13 +79,7 @@ func (a *imageAccess) loadRecord() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.record = accessRecord{}
-	b, err := os.ReadFile(a.path)
-	if err == nil {
-		err = json.Unmarshal(b, &a.record)
-	}
-	if errors.Is(err, os.ErrNotExist) {
-		err = nil
-	}
+	err := statefile.ReadIfExists(a.path, &a.record)
 	if a.record.Pulling == nil {
 		a.record.Pulling = map[string]int{}
 	}
@@ -104,16 +96,12 @@ func (a *imageAccess) loadRecord() error {
 }
 
 func (a *imageAccess) saveLocked() error {
-	b, err := json.Marshal(a.record)
-	if err != nil {
-		return fmt.Errorf("encode image pull records: %w", err)
-	}
 	if err := atomicfile.MkdirAll(filepath.Dir(a.path), 0o750); err != nil {
 		return fmt.Errorf("make directory: %w", err)
 	}
 	// Without the sync a power failure could leave an empty file, and all private
 	// images would be free for every pod.
-	if err := atomicfile.WriteSynced(a.path, b, 0o600); err != nil {
+	if err := statefile.Write(a.path, a.record, statefile.Synced); err != nil {
 		return fmt.Errorf("write image pull records: %w", err)
 	}
 	return nil

@@ -3,7 +3,6 @@ package iscsi
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -13,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // useDir is the folder in a pod's directory with a record of each of its disks.
@@ -86,14 +86,10 @@ func (i *Initiator) planUse(volume string, d *Disk, sessions map[string]session)
 }
 
 func writeUse(path string, u *use) error {
-	b, err := json.Marshal(u)
-	if err != nil {
-		return fmt.Errorf("encode record of disk: %w", err)
-	}
 	if err := atomicfile.MkdirAll(filepath.Dir(path), 0o750); err != nil {
 		return fmt.Errorf("make directory of disks: %w", err)
 	}
-	if err := atomicfile.WriteSynced(path, b, 0o600); err != nil {
+	if err := statefile.Write(path, u, statefile.Synced); err != nil {
 		return fmt.Errorf("write record of disk: %w", err)
 	}
 	return nil
@@ -107,16 +103,13 @@ func (i *Initiator) readUses(pod types.UID) (map[string]*use, error) {
 	}
 	out := make(map[string]*use, len(files))
 	for _, path := range files {
-		b, err := os.ReadFile(path)
+		u := &use{}
+		err := statefile.Read(path, u)
 		if errors.Is(err, os.ErrNotExist) {
 			continue // released meanwhile
 		}
-		u := &use{}
-		if err == nil {
-			err = json.Unmarshal(b, u)
-		}
 		if err != nil {
-			return nil, fmt.Errorf("read record of disk %s: %w", path, err)
+			return nil, fmt.Errorf("read record of disk: %w", err)
 		}
 		out[path] = u
 	}

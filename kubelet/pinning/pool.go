@@ -8,7 +8,6 @@ package pinning
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -21,7 +20,7 @@ import (
 	"k8s.io/component-helpers/resource"
 	"k8s.io/utils/cpuset"
 
-	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/lib/statefile"
 	"skein.dev/skein/kubelet/lifecycle"
 	"skein.dev/skein/kubelet/spec"
 	"skein.dev/skein/kubelet/topology"
@@ -92,16 +91,13 @@ func New(cfg Config) (*Pool, error) {
 func (p *Pool) Load() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	b, err := os.ReadFile(p.cfg.File)
+	stored := assignments{}
+	err := statefile.Read(p.cfg.File, &stored)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	stored := assignments{}
-	if err == nil {
-		err = json.Unmarshal(b, &stored)
-	}
 	if err != nil {
-		return fmt.Errorf("read %s: %w", p.cfg.File, err)
+		return fmt.Errorf("read assignments of CPUs and memory: %w", err)
 	}
 	var errs []error
 	for uid, list := range stored {
@@ -128,11 +124,7 @@ func (p *Pool) saveLocked() error {
 	if p.cfg.Changed != nil {
 		p.cfg.Changed()
 	}
-	b, err := json.Marshal(p.pods)
-	if err == nil {
-		err = atomicfile.WriteSynced(p.cfg.File, b, 0o600)
-	}
-	if err != nil {
+	if err := statefile.Write(p.cfg.File, p.pods, statefile.Synced); err != nil {
 		return fmt.Errorf("write assignments of CPUs and memory: %w", err)
 	}
 	return nil

@@ -1,17 +1,16 @@
 package datadir
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"time"
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // Farewell says when a peer left the mesh, or found out that it had been removed.
@@ -37,11 +36,7 @@ func WriteFarewell(dataDir string, f *Farewell) error {
 	if old, err := ReadFarewell(dataDir); err == nil && old != nil && f.Removed {
 		return nil
 	}
-	raw, err := json.Marshal(f)
-	if err == nil {
-		err = ReplaceFile(filepath.Join(dataDir, GoneFile), raw)
-	}
-	if err != nil {
+	if err := statefile.Write(filepath.Join(dataDir, GoneFile), f, statefile.Synced|statefile.IfChanged); err != nil {
 		return fmt.Errorf("write down that the peer has left: %w", err)
 	}
 	return nil
@@ -58,16 +53,13 @@ func ExplainGone(f *Farewell, name member.Name) error {
 // ReadFarewell returns how the peer in dataDir ceased to be a member, nil if it
 // is one as far as this machine knows.
 func ReadFarewell(dataDir string) (*Farewell, error) {
-	raw, err := os.ReadFile(filepath.Join(dataDir, GoneFile))
+	f := &Farewell{}
+	err := statefile.Read(filepath.Join(dataDir, GoneFile), f)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil //nolint:nilnil // it has not left
+		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read whether the peer has left: %w", err)
-	}
-	f := &Farewell{}
-	if err := json.Unmarshal(raw, f); err != nil {
-		return nil, fmt.Errorf("read whether the peer has left: decode %s: %w", GoneFile, err)
 	}
 	return f, nil
 }

@@ -1,12 +1,10 @@
 package datadir
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"os"
 	"path/filepath"
 
 	"github.com/google/uuid"
@@ -16,6 +14,7 @@ import (
 	"skein.dev/skein/api/setting"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/hostaddr"
+	"skein.dev/skein/internal/lib/statefile"
 	"skein.dev/skein/raftstore"
 )
 
@@ -67,14 +66,9 @@ func CheckUnused(dataDir string) error {
 
 // LoadRecord reads the record in dataDir; it fails with fs.ErrNotExist if there is none.
 func LoadRecord(dataDir string) (*Record, error) {
-	path := filepath.Join(dataDir, RecordFile)
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("read peer: %w", err)
-	}
 	var r Record
-	if err := json.Unmarshal(raw, &r); err != nil {
-		return nil, fmt.Errorf("read peer: decode %s: %w", path, err)
+	if err := statefile.Read(filepath.Join(dataDir, RecordFile), &r); err != nil {
+		return nil, fmt.Errorf("read peer: %w", err)
 	}
 	return &r, nil
 }
@@ -117,11 +111,7 @@ func (r *Record) ChooseAddresses(dataDir string) ([]netip.Addr, error) {
 // Write replaces the record on disk. After a power cut it is the old or the new
 // one: without any the peer does not start.
 func (r *Record) Write(dataDir string) error {
-	raw, err := json.MarshalIndent(r, "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode peer: %w", err)
-	}
-	if err := ReplaceFile(filepath.Join(dataDir, RecordFile), raw); err != nil {
+	if err := statefile.Write(filepath.Join(dataDir, RecordFile), r, statefile.Synced|statefile.IfChanged|statefile.Indented); err != nil {
 		return fmt.Errorf("write peer: %w", err)
 	}
 	return nil

@@ -1,12 +1,11 @@
 package parts
 
 import (
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"sync"
 
-	"skein.dev/skein/api/atomicfile"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // FailuresFile in the state directory says which parts of the peer fail now.
@@ -38,22 +37,14 @@ func (f *Failures) ReporterFor(part string) func(error) {
 		} else {
 			f.byComponent[part] = FirstLine(err)
 		}
-		raw, err := json.Marshal(f.byComponent)
-		if err != nil {
-			return // texts can be encoded
-		}
-		_ = atomicfile.Write(f.path, raw, 0o600) // readers find the old file, and the reason in the log
+		_ = statefile.Write(f.path, f.byComponent, statefile.Unsynced) // readers find the old file, and the reason in the log
 	}
 }
 
 // ReadFailures returns which parts of the peer with that state directory fail now, and why.
 func ReadFailures(stateDir string) map[string]string {
-	raw, err := os.ReadFile(filepath.Join(stateDir, FailuresFile))
-	if err != nil {
-		return nil
-	}
 	var last map[string]string
-	if json.Unmarshal(raw, &last) != nil {
+	if statefile.Read(filepath.Join(stateDir, FailuresFile), &last) != nil {
 		return nil
 	}
 	return last

@@ -1,19 +1,18 @@
 package join
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/lib/statefile"
 	"skein.dev/skein/link"
 )
 
@@ -32,12 +31,12 @@ type joinAttempt struct {
 // peer, or another one.
 func findAttempt(dataDir string, worker bool) (*joinAttempt, error) {
 	a := &joinAttempt{path: filepath.Join(dataDir, datadir.AttemptFile)}
-	raw, err := os.ReadFile(a.path)
-	if err == nil && json.Unmarshal(raw, a) == nil && a.ServerID != "" && identity.IsWorkerRequest(a.Keys) == worker {
+	err := statefile.Read(a.path, a)
+	if err == nil && a.ServerID != "" && identity.IsWorkerRequest(a.Keys) == worker {
 		a.resumed = true
 		return a, nil
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !statefile.IsDamaged(err) {
 		return nil, fmt.Errorf("read the earlier attempt to join: %w", err)
 	}
 	a.ServerID = datadir.NewServerID()
@@ -54,14 +53,10 @@ func (a *joinAttempt) writeOnce() error {
 	if a.resumed {
 		return nil
 	}
-	raw, err := json.Marshal(a)
-	if err != nil {
-		return fmt.Errorf("encode attempt to join: %w", err)
-	}
 	if err := datadir.MakePrivate(filepath.Dir(a.path)); err != nil {
 		return err
 	}
-	if err := datadir.ReplaceFile(a.path, raw); err != nil {
+	if err := statefile.Write(a.path, a, statefile.Synced|statefile.IfChanged); err != nil {
 		return fmt.Errorf("write attempt to join: %w", err)
 	}
 	return nil

@@ -2,17 +2,16 @@ package leave
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"time"
 
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 // leaveRecord says what a leave has changed in the mesh. Each part is written down
@@ -27,13 +26,10 @@ type leaveRecord struct {
 
 // readLeaveRecord returns the record in dataDir, nil if no leave is under way.
 func readLeaveRecord(dataDir string) (*leaveRecord, error) {
-	raw, err := os.ReadFile(filepath.Join(dataDir, datadir.LeaveFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil //nolint:nilnil // it stays
-	}
 	r := &leaveRecord{}
-	if err == nil {
-		err = json.Unmarshal(raw, r)
+	err := statefile.Read(filepath.Join(dataDir, datadir.LeaveFile), r)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read how far the leave has come: %w", err)
@@ -42,11 +38,7 @@ func readLeaveRecord(dataDir string) (*leaveRecord, error) {
 }
 
 func (r *leaveRecord) write(dataDir string) error {
-	raw, err := json.Marshal(r)
-	if err == nil {
-		err = datadir.ReplaceFile(filepath.Join(dataDir, datadir.LeaveFile), raw)
-	}
-	if err != nil {
+	if err := statefile.Write(filepath.Join(dataDir, datadir.LeaveFile), r, statefile.Synced|statefile.IfChanged); err != nil {
 		return fmt.Errorf("write down how far the leave has come: %w", err)
 	}
 	return nil

@@ -1,11 +1,9 @@
 package recovery
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,6 +14,7 @@ import (
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/lib/statefile"
 	"skein.dev/skein/raftstore"
 )
 
@@ -126,11 +125,8 @@ func Request(c datadir.Machine) error {
 	if err != nil {
 		return err
 	}
-	raw, err := json.Marshal(keyring.Cluster.Recovered())
-	if err == nil {
-		err = datadir.ReplaceFile(filepath.Join(c.DataDir, datadir.RecoverFile), raw)
-	}
-	if err != nil {
+	path := filepath.Join(c.DataDir, datadir.RecoverFile)
+	if err := statefile.Write(path, keyring.Cluster.Recovered(), statefile.Synced|statefile.IfChanged); err != nil {
 		return fmt.Errorf("write down that the mesh is to be recovered: %w", err)
 	}
 	return nil
@@ -141,13 +137,10 @@ func Request(c datadir.Machine) error {
 // and before anybody is spoken to. A daemon that is killed in between does it again.
 func CarryOut(c datadir.Machine, r *datadir.Record, keyring *identity.Keyring) error {
 	path := filepath.Join(c.DataDir, datadir.RecoverFile)
-	raw, err := os.ReadFile(path)
+	var next identity.Cluster
+	err := statefile.Read(path, &next)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	}
-	var next identity.Cluster
-	if err == nil {
-		err = json.Unmarshal(raw, &next)
 	}
 	if err != nil {
 		return fmt.Errorf("read how the mesh is to be recovered: %w", err)

@@ -2,17 +2,15 @@ package witness
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/lib/statefile"
 	"skein.dev/skein/internal/mesh/join"
 	"skein.dev/skein/link"
 	"skein.dev/skein/raftstore"
@@ -35,25 +33,14 @@ type witnessState struct {
 
 // loadWitness returns the state in dataDir, the zero value if there is none.
 func loadWitness(dataDir string) (s witnessState, err error) {
-	raw, err := os.ReadFile(filepath.Join(dataDir, witnessFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return s, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(raw, &s)
-	}
-	if err != nil {
+	if err := statefile.ReadIfExists(filepath.Join(dataDir, witnessFile), &s); err != nil {
 		return s, fmt.Errorf("read witness: %w", err)
 	}
 	return s, nil
 }
 
 func (s witnessState) write(dataDir string) error {
-	raw, err := json.Marshal(s)
-	if err == nil {
-		err = datadir.ReplaceFile(filepath.Join(dataDir, witnessFile), raw)
-	}
-	if err != nil {
+	if err := statefile.Write(filepath.Join(dataDir, witnessFile), s, statefile.Synced|statefile.IfChanged); err != nil {
 		return fmt.Errorf("write witness: %w", err)
 	}
 	return nil

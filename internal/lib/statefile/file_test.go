@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"skein.dev/skein/kubelet/statefile"
+	"skein.dev/skein/internal/lib/statefile"
 )
 
 func TestWithoutADiskNothingIsAddedButThingsAreDropped(t *testing.T) {
