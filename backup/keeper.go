@@ -20,6 +20,7 @@ import (
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/store"
+	"skein.dev/skein/internal/lib/backoff"
 )
 
 // Roles tells which peers hold the roles of the mesh.
@@ -58,9 +59,9 @@ type Keeper struct {
 	Config
 
 	records records
-	setAt   int64         // the schedule that the fields below are about
-	retryAt time.Time     // no backup is made before
-	pause   time.Duration // after the next backup, at least
+	setAt   int64            // the schedule that the fields below are about
+	retryAt time.Time        // no backup is made before
+	pause   *backoff.Backoff // after the next backup, at least
 }
 
 const (
@@ -85,7 +86,7 @@ func NewKeeper(c Config) *Keeper {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Keeper{Config: c, records: records{c.Store, c.Sealer}}
+	return &Keeper{Config: c, records: records{c.Store, c.Sealer}, pause: backoff.New(firstPause, longestPause)}
 }
 
 // Run makes backups until ctx ends. Without a schedule it only waits for one.
@@ -162,7 +163,8 @@ func (k *Keeper) makeDue(ctx context.Context) (wait time.Duration, err error) {
 		}
 	}
 	if s.SetAt != k.setAt {
-		k.setAt, k.retryAt, k.pause = s.SetAt, time.Time{}, firstPause
+		k.setAt, k.retryAt = s.SetAt, time.Time{}
+		k.pause.Reset()
 	}
 	last, now := results[place], time.Now()
 	due := s.nextAfter(last.Created, now)
@@ -216,7 +218,8 @@ func (k *Keeper) makeBackup(ctx context.Context, s *Schedule, last Result, due t
 	defer cancel()
 	next := Result{Peer: string(k.Self), SetAt: s.SetAt}
 	made, kept, err := k.tryBackup(ctx, s, due)
-	k.retryAt = time.Now().Add(k.pause) // after a success, too: it may be impossible to write that down
+	pause := k.pause.NextExact()
+	k.retryAt = time.Now().Add(pause) // after a success, too: it may be impossible to write that down
 	if made != nil {
 		next.Backup, next.Created, next.Bytes = made.String(), made.Created, made.Size
 	} else {
@@ -227,12 +230,11 @@ func (k *Keeper) makeBackup(ctx context.Context, s *Schedule, last Result, due t
 		next.Kept = kept[:min(len(kept), maxListed)]
 	}
 	if err == nil {
-		k.pause = firstPause
+		k.pause.Reset()
 		return next
 	}
-	k.Log.WarnContext(ctx, "a backup failed", "location", s.Location, "err", err, "retryAfter", k.pause)
+	k.Log.WarnContext(ctx, "a backup failed", "location", s.Location, "err", err, "retryAfter", pause)
 	k.Failed(err)
-	k.pause = min(2*k.pause, longestPause)
 	next.Error, next.Since = describeError(err), last.Since
 	if last.Error == "" {
 		next.Since = time.Now().UTC().Truncate(time.Second)

@@ -31,9 +31,15 @@ func (b *Backoff) Current() time.Duration { return b.current }
 // Next returns the next pause and doubles the one after it. It takes up to a quarter off at
 // random, so that machines that failed together do not retry together.
 func (b *Backoff) Next() time.Duration {
+	pause := b.NextExact()
+	return pause - rand.N(pause/4+1)
+}
+
+// NextExact is [Backoff.Next] without jitter, for a pause that must not be shorter than stated.
+func (b *Backoff) NextExact() time.Duration {
 	pause := b.current
 	b.current += min(pause, b.limit-pause)
-	return pause - rand.N(pause/4+1)
+	return pause
 }
 
 // Wait sleeps for the next pause. It returns an error if ctx ends first.

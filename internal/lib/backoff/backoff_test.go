@@ -24,6 +24,15 @@ func TestPausesDoubleUpToTheLimitAndStartAgainAfterAReset(t *testing.T) {
 	}
 }
 
+func TestExactPausesHaveNoJitter(t *testing.T) {
+	b := backoff.New(time.Second, 3*time.Second)
+	for _, want := range []time.Duration{time.Second, 2 * time.Second, 3 * time.Second, 3 * time.Second} {
+		if got := b.NextExact(); got != want {
+			t.Fatalf("got a pause of %v, want %v", got, want)
+		}
+	}
+}
+
 func TestLoopsThatFailTogetherRetryApart(t *testing.T) {
 	pauses := map[time.Duration]bool{}
 	for range 100 {

@@ -7,6 +7,7 @@ import (
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/lib/backoff"
 	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/link/presence"
 )
@@ -29,7 +30,8 @@ func (s *Server) keepUplink(ctx context.Context, worker *v1alpha1.Peer, told <-c
 // on until ctx ends. The pause before the next uplink doubles up to a minute: each may cost
 // a write, and a reconcile on every machine.
 func paceUplinks(ctx context.Context, told <-chan presence.Uplink, record func(presence.Uplink) (done bool)) {
-	for pause := time.Second; ; pause = min(2*pause, time.Minute) {
+	pause := backoff.New(time.Second, time.Minute)
+	for {
 		var u presence.Uplink
 		for u == (presence.Uplink{}) {
 			select {
@@ -47,7 +49,7 @@ func paceUplinks(ctx context.Context, told <-chan presence.Uplink, record func(p
 			default:
 			}
 		}
-		if sleep.For(ctx, pause) != nil {
+		if sleep.For(ctx, pause.NextExact()) != nil {
 			return
 		}
 	}
