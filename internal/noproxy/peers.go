@@ -13,7 +13,7 @@ func Bypass(cfg *rest.Config) *rest.Config {
 	if cfg.Proxy != nil || !isServerProxied(cfg) {
 		return cfg
 	}
-	cfg.Proxy = func(*http.Request) (*url.URL, error) { return nil, nil } //nolint:nilnil // net/http's way to say "no proxy"
+	cfg.Proxy = func(*http.Request) (*url.URL, error) { return nil, nil } // net/http's way to say "no proxy"
 	// client-go shares no transport that has a Proxy. A loop that makes a client for each
 	// request would pile up idle connections.
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return closingTransport{next} })

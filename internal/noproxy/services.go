@@ -15,7 +15,7 @@ import (
 func ForService(r *http.Request) (*url.URL, error) {
 	host := r.URL.Hostname()
 	if _, err := netip.ParseAddr(host); err == nil || strings.HasSuffix(host, serviceSuffix) {
-		return nil, nil //nolint:nilnil // net/http's way to say "no proxy"
+		return nil, nil // net/http's way to say "no proxy"
 	}
 	return http.ProxyFromEnvironment(r)
 }

@@ -18,7 +18,7 @@ func MakePrivate(dir string) error {
 	if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("make directory: %w", err)
 	}
-	if err := os.Chmod(dir, 0o700); err != nil { //nolint:gosec // a directory
+	if err := os.Chmod(dir, 0o700); err != nil {
 		return fmt.Errorf("make directory private: %w", err)
 	}
 	return nil

@@ -28,11 +28,11 @@ func (f Firewall) Found() bool { return f.Name != "" }
 // Find returns the firewall of the machine, as far as the caller may read its rules.
 func Find(ctx context.Context) Firewall {
 	found, _ := readRuleset(ctx)
-	return found.describe()
+	return found.describeFirewall()
 }
 
-// describe names the firewall that filters input, or else any.
-func (s ruleset) describe() (f Firewall) {
+// describeFirewall names the firewall that filters input, or else any.
+func (s ruleset) describeFirewall() (f Firewall) {
 	if s.firewalld {
 		return Firewall{Name: "firewalld", FiltersInput: true}
 	}

@@ -127,12 +127,12 @@ func (k *Keeper) Run(ctx context.Context) error {
 	pause := backoff.New(time.Second, time.Minute)
 	for stale, first := true, true; ; first = false {
 		if want := k.gatherNeeds(); stale || last.Firewall.Found() && !reflect.DeepEqual(want, synced) {
-			now := k.sync(ctx, want)
+			now := k.syncFirewall(ctx, want)
 			if ctx.Err() != nil {
 				return nil
 			}
 			if first || !now.equal(last) {
-				k.report(ctx, now)
+				k.reportStatus(ctx, now)
 			}
 			last, synced, retry = now, want, nil
 			if now.Err == nil {
@@ -163,7 +163,7 @@ func (s Status) equal(o Status) bool {
 	return s.Firewall == o.Firewall && (s.Err == nil) == (o.Err == nil) && (s.Err == nil || s.Err.Error() == o.Err.Error())
 }
 
-func (k *Keeper) report(ctx context.Context, s Status) {
+func (k *Keeper) reportStatus(ctx context.Context, s Status) {
 	switch {
 	case s.Err != nil:
 		k.cfg.Log.WarnContext(ctx, "cannot configure the firewall", "firewall", s.Firewall.Name, "err", s.Err)
@@ -174,14 +174,14 @@ func (k *Keeper) report(ctx context.Context, s Status) {
 }
 
 // Sync configures the firewall once.
-func (k *Keeper) Sync(ctx context.Context) Status { return k.sync(ctx, k.gatherNeeds()) }
+func (k *Keeper) Sync(ctx context.Context) Status { return k.syncFirewall(ctx, k.gatherNeeds()) }
 
-func (k *Keeper) sync(ctx context.Context, want needs) (s Status) {
+func (k *Keeper) syncFirewall(ctx context.Context, want needs) (s Status) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	s.Err = ns.Do(k.cfg.NetNS, func() error {
 		found, err := readRuleset(ctx)
-		s.Firewall = found.describe()
+		s.Firewall = found.describeFirewall()
 		if k.cfg.Disabled {
 			return errors.Join(err, k.removeLocked(ctx, found))
 		}
@@ -211,7 +211,7 @@ func (k *Keeper) openLocked(ctx context.Context, found ruleset, want needs) erro
 		}
 		errs = append(errs, err)
 	}
-	if !slices.Equal(found.stamps, slices.Repeat([]string{k.stamp}, len(families()))) || k.written == nil || !reflect.DeepEqual(want, *k.written) {
+	if !slices.Equal(found.stamps, slices.Repeat([]string{k.stamp}, len(listFamilies()))) || k.written == nil || !reflect.DeepEqual(want, *k.written) {
 		k.written, k.stamp = nil, rand.Text()
 		if err := writeMarks(k.cfg, want, k.stamp); err != nil {
 			return errors.Join(append(errs, err)...)
@@ -224,7 +224,7 @@ func (k *Keeper) openLocked(ctx context.Context, found ruleset, want needs) erro
 		}
 	}
 	if zones != nil {
-		errs = append(errs, zones.open(ctx, k.cfg, want))
+		errs = append(errs, zones.openZones(ctx, k.cfg, want))
 	}
 	return errors.Join(errs...)
 }

@@ -37,7 +37,7 @@ func openFirewalld(ctx context.Context) (*firewalld, error) {
 		return nil, fmt.Errorf("connect to firewalld: %w", err)
 	}
 	f := &firewalld{bus: bus}
-	if err := errors.Join(f.call(ctx, "getDefaultZone", &f.standard), f.call(ctx, "zone.getActiveZones", &f.active)); err != nil {
+	if err := errors.Join(f.callMethod(ctx, "getDefaultZone", &f.standard), f.callMethod(ctx, "zone.getActiveZones", &f.active)); err != nil {
 		f.close()
 		return nil, err
 	}
@@ -46,8 +46,8 @@ func openFirewalld(ctx context.Context) (*firewalld, error) {
 
 func (f *firewalld) close() { _ = f.bus.Close() }
 
-// call stores the method's result in out, unless that is nil.
-func (f *firewalld) call(ctx context.Context, method string, out any, args ...any) error {
+// callMethod stores the method's result in out, unless that is nil.
+func (f *firewalld) callMethod(ctx context.Context, method string, out any, args ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	path := dbus.ObjectPath(busPath)
@@ -73,7 +73,7 @@ func (f *firewalld) listOpenPorts(ctx context.Context) (out []portRange, _ error
 	for _, zone := range []string{f.standard, trustedZone} {
 		var ports [][]string
 		var services []string
-		errs = append(errs, f.call(ctx, "zone.getPorts", &ports, zone), f.call(ctx, "zone.getServices", &services, zone))
+		errs = append(errs, f.callMethod(ctx, "zone.getPorts", &ports, zone), f.callMethod(ctx, "zone.getServices", &services, zone))
 		for _, p := range ports {
 			if len(p) == 2 {
 				out = appendPorts(out, p[0], p[1])
@@ -82,7 +82,7 @@ func (f *firewalld) listOpenPorts(ctx context.Context) (out []portRange, _ error
 		for _, name := range services {
 			var settings map[string]dbus.Variant
 			var ports []struct{ Range, Protocol string }
-			errs = append(errs, f.call(ctx, "getServiceSettings2", &settings, name))
+			errs = append(errs, f.callMethod(ctx, "getServiceSettings2", &settings, name))
 			if v, ok := settings["ports"]; ok {
 				errs = append(errs, v.Store(&ports))
 			}
@@ -109,14 +109,14 @@ func appendPorts(to []portRange, ports, protocol string) []portRange {
 	return append(to, portRange{number, uint16(first), uint16(last)})
 }
 
-func (f *firewalld) open(ctx context.Context, cfg Config, want needs) error {
+func (f *firewalld) openZones(ctx context.Context, cfg Config, want needs) error {
 	uplink := f.findUplinkZone(findLink(cfg.Addresses))
-	if err := f.apply(ctx, cfg.Pods, f.planEntries(cfg, want, uplink), want.complete); err != nil || len(cfg.Pods) == 0 {
+	if err := f.applyEntries(ctx, cfg.Pods, f.planEntries(cfg, want, uplink), want.complete); err != nil || len(cfg.Pods) == 0 {
 		return err
 	}
 	var settings map[string]dbus.Variant
 	zone := f.findPodZone(cfg.Addresses, uplink)
-	if err := f.call(ctx, "zone.getZoneSettings2", &settings, zone); err != nil {
+	if err := f.callMethod(ctx, "zone.getZoneSettings2", &settings, zone); err != nil {
 		return err
 	}
 	if settings["forward"].Value() != true && settings["target"].Value() != "ACCEPT" {
@@ -132,11 +132,11 @@ func cleanFirewalld(ctx context.Context, pods []netip.Prefix) error {
 		return err
 	}
 	defer f.close()
-	return f.apply(ctx, pods, nil, true)
+	return f.applyEntries(ctx, pods, nil, true)
 }
 
-// apply adds the entries that are missing and, if prune is set, removes Skein's other ones.
-func (f *firewalld) apply(ctx context.Context, pods []netip.Prefix, want map[entry]bool, prune bool) error {
+// applyEntries adds the entries that are missing and, if prune is set, removes Skein's other ones.
+func (f *firewalld) applyEntries(ctx context.Context, pods []netip.Prefix, want map[entry]bool, prune bool) error {
 	have, err := f.listEntries(ctx, pods)
 	if err != nil {
 		return err
@@ -145,7 +145,7 @@ func (f *firewalld) apply(ctx context.Context, pods []netip.Prefix, want map[ent
 	for _, e := range slices.SortedFunc(maps.Keys(have), entry.compare) {
 		// An interface can be in one zone only, so it has to leave the old one in any case.
 		if !want[e] && (prune || e.kind == kindInterface && len(pods) > 0) {
-			errs = append(errs, f.remove(ctx, e))
+			errs = append(errs, f.removeEntry(ctx, e))
 		}
 	}
 	for _, e := range slices.SortedFunc(maps.Keys(want), entry.compare) {
@@ -154,33 +154,33 @@ func (f *firewalld) apply(ctx context.Context, pods []netip.Prefix, want map[ent
 			args = append(args, int32(0)) // no timeout
 		}
 		if !have[e] && ctx.Err() == nil {
-			errs = append(errs, f.call(ctx, "zone.add"+e.kind, nil, args...))
+			errs = append(errs, f.callMethod(ctx, "zone.add"+e.kind, nil, args...))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// remove spares a source that the administrator has in the permanent configuration.
-func (f *firewalld) remove(ctx context.Context, e entry) error {
+// removeEntry spares a source that the administrator has in the permanent configuration.
+func (f *firewalld) removeEntry(ctx context.Context, e entry) error {
 	if e.kind == kindSource {
 		var permanent string
-		if err := f.call(ctx, "config.getZoneOfSource", &permanent, e.value); err != nil || permanent != "" {
+		if err := f.callMethod(ctx, "config.getZoneOfSource", &permanent, e.value); err != nil || permanent != "" {
 			return err
 		}
 	}
-	return f.call(ctx, "zone.remove"+e.kind, nil, e.zone, e.value)
+	return f.callMethod(ctx, "zone.remove"+e.kind, nil, e.zone, e.value)
 }
 
 // listEntries returns those that are Skein's.
 func (f *firewalld) listEntries(ctx context.Context, pods []netip.Prefix) (map[entry]bool, error) {
 	var names []string
-	if err := f.call(ctx, "zone.getZones", &names); err != nil {
+	if err := f.callMethod(ctx, "zone.getZones", &names); err != nil {
 		return nil, err
 	}
 	have := f.listBindings(pods)
 	for _, zone := range names {
 		var rules []string
-		if err := f.call(ctx, "zone.getRichRules", &rules, zone); err != nil {
+		if err := f.callMethod(ctx, "zone.getRichRules", &rules, zone); err != nil {
 			return nil, err
 		}
 		for _, r := range rules {

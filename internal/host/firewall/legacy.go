@@ -110,7 +110,7 @@ func parseLegacy(listing string) (hooks []hook) {
 		}
 	}
 	for i, h := range hooks {
-		hooks[i].examine(policies[h.name] == "DROP", func(chain string) []rule { return rules[chain] })
+		hooks[i].examineRules(policies[h.name] == "DROP", func(chain string) []rule { return rules[chain] })
 	}
 	return hooks
 }

@@ -68,7 +68,7 @@ func writeTables(cfg Config, want needs, stamp string, anew bool) error {
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
-	for _, f := range families() {
+	for _, f := range listFamilies() {
 		m := &marker{family: f, cfg: cfg, want: want, stamp: stamp}
 		if anew {
 			c.DelTable(c.AddTable(f.table))
@@ -90,7 +90,7 @@ func deleteMarks() error {
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
-	for _, f := range families() {
+	for _, f := range listFamilies() {
 		c.DelTable(c.AddTable(f.table)) // adding it first makes the deletion succeed if it is missing
 	}
 	if err := c.Flush(); err != nil {
@@ -127,7 +127,7 @@ func (m *marker) writeSets(c *nftables.Conn) error {
 	}
 	var members, inside, public, fronts, nodePorts [][]byte
 	for _, a := range m.want.members {
-		if m.has(a) {
+		if m.hasAddress(a) {
 			members = append(members, a.AsSlice())
 		}
 	}
@@ -139,7 +139,7 @@ func (m *marker) writeSets(c *nftables.Conn) error {
 	}
 	for _, f := range m.want.fronts {
 		switch port := portKey(lb.Port{Protocol: f.Protocol, Number: f.Port}); {
-		case !m.has(f.Addr):
+		case !m.hasAddress(f.Addr):
 		case f.Addr.IsUnspecified():
 			nodePorts = append(nodePorts, port)
 		default:

@@ -24,14 +24,14 @@ type family struct {
 	icmp     byte
 }
 
-func families() []family {
+func listFamilies() []family {
 	return []family{
 		{&nftables.Table{Family: nftables.TableFamilyIPv4, Name: markTable}, nftables.TypeIPAddr, 4, 12, unix.IPPROTO_ICMP},
 		{&nftables.Table{Family: nftables.TableFamilyIPv6, Name: markTable}, nftables.TypeIP6Addr, 16, 8, unix.IPPROTO_ICMPV6},
 	}
 }
 
-func (f family) has(a netip.Addr) bool { return a.BitLen() == int(f.size)*8 }
+func (f family) hasAddress(a netip.Addr) bool { return a.BitLen() == int(f.size)*8 }
 
 func (f family) loadSource() expr.Any {
 	return &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: f.source, Len: f.size}
@@ -44,7 +44,7 @@ func (f family) loadDestination() expr.Any {
 // inRanges returns a match for each range of the family: whether the loaded address is in it.
 func (f family) inRanges(load expr.Any, ranges []netip.Prefix) (out []match) {
 	for _, p := range ranges {
-		if f.has(p.Addr()) {
+		if f.hasAddress(p.Addr()) {
 			out = append(out, match{
 				load,
 				&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: f.size, Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen()), Xor: make([]byte, f.size)},

@@ -88,8 +88,8 @@ func (k *Keeper) Observe(ch lb.Change, result error) {
 // API's virtual address, which is one of Skein's ports with a machine behind it.
 func (k *Keeper) isPublic(s lb.Service) bool {
 	isAPI := slices.Contains(k.cfg.Ports, lb.Port{Protocol: s.Front.Protocol, Number: s.Front.Port}) &&
-		slices.ContainsFunc(s.Backends, func(b netip.AddrPort) bool { return b.Port() == s.Front.Port && !contains(k.cfg.Pods, b.Addr()) })
-	return !isAPI && !contains(k.cfg.Services, s.Front.Addr)
+		slices.ContainsFunc(s.Backends, func(b netip.AddrPort) bool { return b.Port() == s.Front.Port && !containsAddress(k.cfg.Pods, b.Addr()) })
+	return !isAPI && !containsAddress(k.cfg.Services, s.Front.Addr)
 }
 
 // listOwnBackends returns the ports at which other members reach a Service's backends on this
@@ -166,6 +166,6 @@ func sortPorts(all []lb.Port) []lb.Port {
 	return slices.Compact(all)
 }
 
-func contains(ranges []netip.Prefix, a netip.Addr) bool {
+func containsAddress(ranges []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(a) })
 }

@@ -36,21 +36,21 @@ func parseAttributes(data []byte) attributes {
 	return out
 }
 
-func (a attributes) text(key uint16) string {
+func (a attributes) readText(key uint16) string {
 	text, _, _ := bytes.Cut(a[key], []byte{0})
 	return string(text)
 }
 
-func (a attributes) number(key uint16) (n uint64) {
+func (a attributes) readNumber(key uint16) (n uint64) {
 	for _, b := range a[key] {
 		n = n<<8 | uint64(b)
 	}
 	return n
 }
 
-// dump lists objects of nftables. Package nftables would leave out the expressions that it does not
+// dumpObjects lists objects of nftables. Package nftables would leave out the expressions that it does not
 // know, and a rule with a condition could then look like one without.
-func dump(c *netlink.Conn, kind uint16, family nftables.TableFamily, filter ...netlink.Attribute) ([]attributes, error) {
+func dumpObjects(c *netlink.Conn, kind uint16, family nftables.TableFamily, filter ...netlink.Attribute) ([]attributes, error) {
 	data, err := netlink.MarshalAttributes(filter)
 	if err != nil {
 		return nil, err
@@ -94,11 +94,11 @@ func readNftables() (found ruleset, _ error) {
 }
 
 func (s *ruleset) readFamily(c *netlink.Conn, family nftables.TableFamily) error {
-	chains, err := dump(c, unix.NFT_MSG_GETCHAIN, family)
+	chains, err := dumpObjects(c, unix.NFT_MSG_GETCHAIN, family)
 	errs := []error{err}
 	for _, ch := range chains {
-		h := hook{family: family, table: ch.text(unix.NFTA_CHAIN_TABLE), name: ch.text(unix.NFTA_CHAIN_NAME)}
-		at := parseAttributes(ch[unix.NFTA_CHAIN_HOOK]).number(unix.NFTA_HOOK_HOOKNUM)
+		h := hook{family: family, table: ch.readText(unix.NFTA_CHAIN_TABLE), name: ch.readText(unix.NFTA_CHAIN_NAME)}
+		at := parseAttributes(ch[unix.NFTA_CHAIN_HOOK]).readNumber(unix.NFTA_HOOK_HOOKNUM)
 		h.input = at == unix.NF_INET_LOCAL_IN
 		switch {
 		case h.table == markTable && h.name == neededChain:
@@ -109,14 +109,14 @@ func (s *ruleset) readFamily(c *netlink.Conn, family nftables.TableFamily) error
 					s.stamps = append(s.stamps, r.comment)
 				}
 			}
-		case ch.text(unix.NFTA_CHAIN_TYPE) != "filter", !h.input && at != unix.NF_INET_FORWARD && at != unix.NF_INET_LOCAL_OUT:
+		case ch.readText(unix.NFTA_CHAIN_TYPE) != "filter", !h.input && at != unix.NF_INET_FORWARD && at != unix.NF_INET_LOCAL_OUT:
 		case h.table == markTable && h.name == "input":
 			s.markTables++
 		case strings.HasPrefix(h.table, ownPrefix):
 		case strings.HasPrefix(h.table, "firewalld"): // it has a second table during a reload
 			s.firewalld = true
 		default:
-			h.examine(ch.number(unix.NFTA_CHAIN_POLICY) == uint64(nftables.ChainPolicyDrop), func(chain string) []rule {
+			h.examineRules(ch.readNumber(unix.NFTA_CHAIN_POLICY) == uint64(nftables.ChainPolicyDrop), func(chain string) []rule {
 				rules, err := readRules(c, h, chain)
 				errs = append(errs, err)
 				return rules
@@ -128,18 +128,18 @@ func (s *ruleset) readFamily(c *netlink.Conn, family nftables.TableFamily) error
 }
 
 func readRules(c *netlink.Conn, in hook, chain string) ([]rule, error) {
-	all, err := dump(c, unix.NFT_MSG_GETRULE, in.family,
+	all, err := dumpObjects(c, unix.NFT_MSG_GETRULE, in.family,
 		netlink.Attribute{Type: unix.NFTA_RULE_TABLE, Data: []byte(in.table + "\x00")},
 		netlink.Attribute{Type: unix.NFTA_RULE_CHAIN, Data: []byte(chain + "\x00")})
 	rules := make([]rule, 0, len(all))
 	for _, a := range all {
-		r := rule{handle: a.number(unix.NFTA_RULE_HANDLE), ours: bytes.Contains(a[unix.NFTA_RULE_USERDATA], encodeComment())}
+		r := rule{handle: a.readNumber(unix.NFTA_RULE_HANDLE), ours: bytes.Contains(a[unix.NFTA_RULE_USERDATA], encodeComment())}
 		if in.table == markTable {
 			r.comment, _ = userdata.GetString(a[unix.NFTA_RULE_USERDATA], userdata.TypeComment)
 		}
 		for _, item := range listAttributes(a[unix.NFTA_RULE_EXPRESSIONS]) {
 			e := parseAttributes(item.Data)
-			r.addExpression(e.text(unix.NFTA_EXPR_NAME), parseAttributes(e[unix.NFTA_EXPR_DATA]))
+			r.addExpression(e.readText(unix.NFTA_EXPR_NAME), parseAttributes(e[unix.NFTA_EXPR_DATA]))
 		}
 		rules = append(rules, r)
 	}
@@ -151,16 +151,16 @@ func encodeComment() []byte { return userdata.AppendString(nil, userdata.TypeCom
 func (r *rule) addExpression(name string, data attributes) {
 	switch {
 	case name == "counter", name == "log":
-	case name == "match" && data.text(unix.NFTA_MATCH_NAME) == "comment": // as iptables-restore writes it
-		r.ours = r.ours || data.text(unix.NFTA_MATCH_INFO) == ruleComment
-	case name == "reject", name == "target" && data.text(unix.NFTA_TARGET_NAME) == "REJECT":
+	case name == "match" && data.readText(unix.NFTA_MATCH_NAME) == "comment": // as iptables-restore writes it
+		r.ours = r.ours || data.readText(unix.NFTA_MATCH_INFO) == ruleComment
+	case name == "reject", name == "target" && data.readText(unix.NFTA_TARGET_NAME) == "REJECT":
 		r.verdict = drops
-	case name == "immediate" && data.number(unix.NFTA_IMMEDIATE_DREG) == unix.NFT_REG_VERDICT:
+	case name == "immediate" && data.readNumber(unix.NFTA_IMMEDIATE_DREG) == unix.NFT_REG_VERDICT:
 		v := parseAttributes(parseAttributes(data[unix.NFTA_IMMEDIATE_DATA])[unix.NFTA_DATA_VERDICT])
-		r.target = v.text(unix.NFTA_VERDICT_CHAIN)
+		r.target = v.readText(unix.NFTA_VERDICT_CHAIN)
 		r.verdict = map[expr.VerdictKind]verdict{
 			expr.VerdictAccept: accepts, expr.VerdictDrop: drops, expr.VerdictReturn: returns, expr.VerdictJump: jumps, expr.VerdictGoto: goesTo,
-		}[expr.VerdictKind(int32(v.number(unix.NFTA_VERDICT_CODE)))]
+		}[expr.VerdictKind(int32(v.readNumber(unix.NFTA_VERDICT_CODE)))]
 	default:
 		r.conditional = true
 	}

@@ -67,8 +67,8 @@ func readRuleset(ctx context.Context) (ruleset, error) {
 	return found, err
 }
 
-// examine fills in what the hook's rules say. rulesOf returns those of a chain in the same table.
-func (h *hook) examine(dropsByPolicy bool, rulesOf func(chain string) []rule) {
+// examineRules fills in what the hook's rules say. rulesOf returns those of a chain in the same table.
+func (h *hook) examineRules(dropsByPolicy bool, rulesOf func(chain string) []rule) {
 	for _, r := range rulesOf(h.name) {
 		if r.ours {
 			h.ours = append(h.ours, r)

@@ -56,6 +56,6 @@ func concernsFirewall(m netlink.Message) bool {
 	if kind > unix.NFT_MSG_DELRULE || len(m.Data) < headerSize { // tables, chains and rules come first
 		return false
 	}
-	table := parseAttributes(m.Data[headerSize:]).text(unix.NFTA_TABLE_NAME) // the first attribute of all three
+	table := parseAttributes(m.Data[headerSize:]).readText(unix.NFTA_TABLE_NAME) // the first attribute of all three
 	return !strings.HasPrefix(table, ownPrefix) || table == markTable && kind == unix.NFT_MSG_DELTABLE
 }

@@ -107,7 +107,7 @@ func (z zones) planEntries(cfg Config, n needs, uplink string) map[entry]bool {
 		want[entry{kindRichRule, zone, rule}] = true
 	}
 	for _, a := range n.members {
-		if zone := cmp.Or(z.findSourceZone(a), uplink); zone != trustedZone && !slices.Contains(cfg.Addresses, a) && !contains(cfg.Pods, a) {
+		if zone := cmp.Or(z.findSourceZone(a), uplink); zone != trustedZone && !slices.Contains(cfg.Addresses, a) && !containsAddress(cfg.Pods, a) {
 			for _, p := range n.inside {
 				accept(zone, formatAddress("source", a, a.String()), p)
 			}

@@ -20,14 +20,14 @@ const (
 	controlWait = 500 * time.Millisecond
 )
 
-// ask asks the questions of these steps at the same time from the network namespace at a path, and
+// askSteps asks the questions of these steps at the same time from the network namespace at a path, and
 // returns the worst result of each step.
-func (p plan) ask(ctx context.Context, netns string, steps ...status.ProbeStep) []verdict.Result {
+func (p plan) askSteps(ctx context.Context, netns string, steps ...status.ProbeStep) []verdict.Result {
 	outcomes := make([]verdict.Outcome, len(p.questions))
 	var asking sync.WaitGroup
 	for i, q := range p.questions {
 		if slices.Contains(steps, q.step) {
-			asking.Go(func() { outcomes[i] = q.ask(ctx, netns) })
+			asking.Go(func() { outcomes[i] = q.askQuestion(ctx, netns) })
 		}
 	}
 	asking.Wait()
@@ -44,9 +44,9 @@ func (p plan) ask(ctx context.Context, netns string, steps ...status.ProbeStep) 
 	return results
 }
 
-// ask has the pod try, then the machine, then the pod again. The pod's sockets stay open all the
+// askQuestion has the pod try, then the machine, then the pod again. The pod's sockets stay open all the
 // while, so it fails only if it goes unanswered both before and after the machine was answered.
-func (q question) ask(ctx context.Context, netns string) verdict.Outcome {
+func (q question) askQuestion(ctx context.Context, netns string) verdict.Outcome {
 	if len(q.targets) == 0 {
 		return verdict.Unknown
 	}
@@ -54,27 +54,27 @@ func (q question) ask(ctx context.Context, netns string) verdict.Outcome {
 	defer pod.close()
 	defer machine.close()
 	for i := range tries {
-		if pod.start(netns, q.targets) != nil {
+		if pod.sendProbes(netns, q.targets) != nil {
 			return verdict.Unknown
 		}
-		if pod.await(ctx, 1, firstWait<<i) {
+		if pod.awaitAnswers(ctx, 1, firstWait<<i) {
 			return verdict.Passed
 		}
 	}
-	if machine.start("", q.controls) != nil {
+	if machine.sendProbes("", q.controls) != nil {
 		return verdict.Unknown
 	}
-	if !machine.await(ctx, len(q.controls), controlWait) {
-		if pod.await(ctx, 1, 0) {
+	if !machine.awaitAnswers(ctx, len(q.controls), controlWait) {
+		if pod.awaitAnswers(ctx, 1, 0) {
 			return verdict.Passed
 		}
 		return q.uncontrolled
 	}
 	for range tries {
-		if pod.start(netns, slices.Concat(q.targets, q.fallbacks)) != nil {
+		if pod.sendProbes(netns, slices.Concat(q.targets, q.fallbacks)) != nil {
 			return verdict.Unknown
 		}
-		if pod.await(ctx, 1, lateWait) {
+		if pod.awaitAnswers(ctx, 1, lateWait) {
 			return verdict.Passed
 		}
 	}

@@ -50,9 +50,9 @@ func (p *Probe) nodeHandler() cache.ResourceEventHandler {
 			return
 		}
 		if node.Name == string(p.cfg.Name) {
-			signal(p.outdated)
+			wakeReader(p.outdated)
 		} else if old, ok := before.(*corev1.Node); ok && readFinding(old) != readFinding(node) {
-			signal(p.changed)
+			wakeReader(p.changed)
 		}
 	}
 	return cache.ResourceEventHandlerFuncs{AddFunc: func(obj any) { handle(nil, obj) }, UpdateFunc: handle}

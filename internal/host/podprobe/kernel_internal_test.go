@@ -108,7 +108,7 @@ func probeOnce(t *testing.T, f facts) (outcomes string) {
 		t.Fatal(err)
 	}
 	defer pods.close()
-	for _, r := range pl.ask(t.Context(), pods.client, verdict.Steps()...) {
+	for _, r := range pl.askSteps(t.Context(), pods.client, verdict.Steps()...) {
 		outcomes += string("PUSF"[r.Outcome])
 	}
 	return outcomes
@@ -189,7 +189,7 @@ func TestPodsAreNoChangeOfTheHost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	filters, err := subscribe(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
+	filters, err := subscribeGroups(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -218,7 +218,7 @@ func TestChangesOfTheHostAreNoticed(t *testing.T) {
 			t.Fatal(err)
 		}
 		runScript(t, change)
-		if err := watch.run(ctx, cancel); err != nil || ctx.Err() != context.Canceled {
+		if err := watch.watchChanges(ctx, cancel); err != nil || ctx.Err() != context.Canceled {
 			t.Errorf("%s was not noticed: %v", change, err)
 		}
 		cancel()

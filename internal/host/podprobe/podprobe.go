@@ -160,7 +160,7 @@ func (p *Probe) Run(ctx context.Context) error {
 	running.Go(func() {
 		watch, err := openWatch()
 		if err == nil {
-			err = watch.run(ctx, func() { signal(p.changed) })
+			err = watch.watchChanges(ctx, func() { wakeReader(p.changed) })
 		}
 		if err != nil {
 			p.cfg.Log.WarnContext(ctx, "cannot watch the host's network; pods' traffic is checked on a timer only", "err", err)
@@ -169,7 +169,7 @@ func (p *Probe) Run(ctx context.Context) error {
 	for round := 0; ; round++ {
 		p.runRound(ctx, tracker, round)
 		if round == 0 {
-			signal(p.changed)
+			wakeReader(p.changed)
 		}
 		if p.waitForRound(ctx, tracker.Pause()) != nil {
 			return nil // ctx has ended
@@ -222,23 +222,23 @@ func (p *Probe) runRound(ctx context.Context, tracker *verdict.Tracker, round in
 		for _, step := range verdict.Steps() {
 			results = append(results, verdict.Result{Step: step, Outcome: verdict.Unknown})
 		}
-		p.record(ctx, tracker, results)
+		p.recordResults(ctx, tracker, results)
 		return
 	}
 	defer pods.close()
 	if round > 0 && sleep.For(ctx, settleTime) != nil {
 		return
 	}
-	local := pl.ask(ctx, pods.client, status.PodDNS, status.PodToPod, status.PodService, status.PodEgress)
-	p.record(ctx, tracker, local)
+	local := pl.askSteps(ctx, pods.client, status.PodDNS, status.PodToPod, status.PodService, status.PodEgress)
+	p.recordResults(ctx, tracker, local)
 	if hasFailure(local) {
 		return // it would fail the overlay too, and say nothing about it
 	}
-	overlay := pl.ask(ctx, pods.client, status.PodOverlay)
+	overlay := pl.askSteps(ctx, pods.client, status.PodOverlay)
 	if overlay[0].Outcome == verdict.Failed {
 		overlay[0].Outcome = p.assignBlame(ctx, pl.asked)
 	}
-	p.record(ctx, tracker, overlay)
+	p.recordResults(ctx, tracker, overlay)
 }
 
 // gatherFacts reads what the questions of a round are made from.
@@ -248,8 +248,8 @@ func (p *Probe) gatherFacts(round int) facts {
 	return f
 }
 
-// record takes in results, and announces a verdict that has changed.
-func (p *Probe) record(ctx context.Context, tracker *verdict.Tracker, results []verdict.Result) {
+// recordResults takes in results, and announces a verdict that has changed.
+func (p *Probe) recordResults(ctx context.Context, tracker *verdict.Tracker, results []verdict.Result) {
 	if ctx.Err() != nil {
 		return // the questions were cut short
 	}
@@ -273,15 +273,15 @@ func (p *Probe) record(ctx context.Context, tracker *verdict.Tracker, results []
 	default:
 		p.cfg.Log.WarnContext(ctx, "pods' traffic fails", "reason", now.Reason(), "finding", now.Message)
 	}
-	signal(p.outdated)
+	wakeReader(p.outdated)
 }
 
 func hasFailure(results []verdict.Result) bool {
 	return slices.ContainsFunc(results, func(r verdict.Result) bool { return r.Outcome == verdict.Failed })
 }
 
-// signal wakes the reader of a channel of capacity one. It never blocks.
-func signal(c chan<- struct{}) {
+// wakeReader wakes the reader of a channel of capacity one. It never blocks.
+func wakeReader(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:

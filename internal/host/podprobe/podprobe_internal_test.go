@@ -23,7 +23,7 @@ func TestANewNodeWaitsForTheFirstGoodRoundButAReadyOneDoesNot(t *testing.T) {
 		if p.NotReady(fresh) == nil || p.NotReady(ready) != nil {
 			t.Errorf("before a good round a new Node gets %v and a Ready one %v", p.NotReady(fresh), p.NotReady(ready))
 		}
-		p.record(t.Context(), tracker, []verdict.Result{{Step: status.PodDNS, Outcome: outcome}})
+		p.recordResults(t.Context(), tracker, []verdict.Result{{Step: status.PodDNS, Outcome: outcome}})
 	}
 	if err := p.NotReady(fresh); err != nil {
 		t.Errorf("after a round without a fault: %v", err)

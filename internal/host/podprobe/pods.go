@@ -27,7 +27,7 @@ func openPods(pl plan) (*pods, error) {
 	p := &pods{}
 	var err error
 	if len(pl.client) > 0 {
-		p.client, err = p.attach("probe-client", pl.client)
+		p.client, err = p.attachPod("probe-client", pl.client)
 	}
 	if err == nil && len(pl.server) > 0 {
 		err = p.startServer(pl.server)
@@ -39,8 +39,8 @@ func openPods(pl plan) (*pods, error) {
 	return p, nil
 }
 
-// attach makes a namespace, connects it like a pod and returns its path.
-func (p *pods) attach(name string, addrs []netip.Addr) (string, error) {
+// attachPod makes a namespace, connects it like a pod and returns its path.
+func (p *pods) attachPod(name string, addrs []netip.Addr) (string, error) {
 	var path string
 	err := osthread.Do(func() error {
 		handle, err := netns.New()
@@ -60,7 +60,7 @@ func (p *pods) attach(name string, addrs []netip.Addr) (string, error) {
 
 // startServer makes the pod that listens. It accepts nothing: the kernel completes the handshakes.
 func (p *pods) startServer(addrs []netip.Addr) error {
-	path, err := p.attach("probe-server", addrs)
+	path, err := p.attachPod("probe-server", addrs)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (p *pods) startServer(addrs []netip.Addr) error {
 			p.fds = append(p.fds, fd)
 			// A new IPv6 address takes a moment before it can be bound without this.
 			err = unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_FREEBIND, 1)
-			if err := errors.Join(err, unix.Bind(fd, sockaddr(netip.AddrPortFrom(a, serverPort))), unix.Listen(fd, 4*tries)); err != nil {
+			if err := errors.Join(err, unix.Bind(fd, makeSockaddr(netip.AddrPortFrom(a, serverPort))), unix.Listen(fd, 4*tries)); err != nil {
 				return fmt.Errorf("listen at %s: %w", a, err)
 			}
 		}

@@ -32,9 +32,9 @@ type attempts struct {
 	answered int
 }
 
-// start sends to each target from the network namespace at a path; empty means the machine's.
+// sendProbes sends to each target from the network namespace at a path; empty means the machine's.
 // A packet that cannot be sent is no error, but an attempt that is never answered.
-func (a *attempts) start(netns string, targets []target) error {
+func (a *attempts) sendProbes(netns string, targets []target) error {
 	return ns.Do(netns, func() error {
 		for _, t := range targets {
 			fd, err := t.openSocket()
@@ -42,7 +42,7 @@ func (a *attempts) start(netns string, targets []target) error {
 				return err
 			}
 			poll := unix.PollFd{Fd: int32(fd), Events: unix.POLLOUT}
-			err = unix.Connect(fd, sockaddr(t.at))
+			err = unix.Connect(fd, makeSockaddr(t.at))
 			if err == nil && t.datagram != nil {
 				poll.Events = unix.POLLIN
 				_, err = unix.Write(fd, t.datagram)
@@ -80,13 +80,13 @@ func (t target) openSocket() (int, error) {
 	return fd, nil
 }
 
-// await reports whether so many attempts have been answered within the time.
-func (a *attempts) await(ctx context.Context, want int, within time.Duration) bool {
+// awaitAnswers reports whether so many attempts have been answered within the time.
+func (a *attempts) awaitAnswers(ctx context.Context, want int, within time.Duration) bool {
 	const slice = 50 * time.Millisecond // between two looks at ctx
 	for deadline := time.Now().Add(within); ctx.Err() == nil; {
 		left := max(time.Until(deadline), 0)
 		if _, err := unix.Poll(a.waiting, int((min(left, slice) + time.Millisecond - 1).Milliseconds())); err == nil {
-			a.collect()
+			a.collectAnswers()
 		}
 		if a.answered >= want || left == 0 {
 			break
@@ -95,8 +95,8 @@ func (a *attempts) await(ctx context.Context, want int, within time.Duration) bo
 	return a.answered >= want
 }
 
-// collect ends the attempts for which a poll has news, and counts the answers among them.
-func (a *attempts) collect() {
+// collectAnswers ends the attempts for which a poll has news, and counts the answers among them.
+func (a *attempts) collectAnswers() {
 	for i := range a.waiting {
 		poll := &a.waiting[i]
 		if poll.Revents == 0 {
@@ -144,7 +144,7 @@ func isOwnAddress(a netip.Addr) bool {
 	return err == nil && len(routes) > 0 && (routes[0].Type == unix.RTN_LOCAL || routes[0].Type == unix.RTN_BROADCAST)
 }
 
-func sockaddr(at netip.AddrPort) unix.Sockaddr {
+func makeSockaddr(at netip.AddrPort) unix.Sockaddr {
 	if at.Addr().Is4() {
 		return &unix.SockaddrInet4{Addr: at.Addr().As4(), Port: int(at.Port())}
 	}

@@ -35,14 +35,14 @@ func openWatch() (*hostWatch, error) {
 	}
 	w := &hostWatch{routing: routing, links: hostLinks{}}
 	for _, l := range all {
-		w.links.note(uint32(l.Index), l.Name)
+		w.links.noteLink(uint32(l.Index), l.Name)
 	}
-	w.filters, _ = subscribe(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES) // without it the timer is left
+	w.filters, _ = subscribeGroups(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES) // without it the timer is left
 	return w, nil
 }
 
-// run calls changed for each change until ctx ends.
-func (w *hostWatch) run(ctx context.Context, changed func()) error {
+// watchChanges calls changed for each change until ctx ends.
+func (w *hostWatch) watchChanges(ctx context.Context, changed func()) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return receiveChanges(ctx, w.routing, w.links.isChangedBy, changed) })
 	if w.filters != nil {
@@ -52,12 +52,12 @@ func (w *hostWatch) run(ctx context.Context, changed func()) error {
 }
 
 func subscribeToRouting() (*netlink.Conn, error) {
-	return subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK,
+	return subscribeGroups(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK,
 		unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF,
 		unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV6_RULE, unix.RTNLGRP_IPV6_NETCONF)
 }
 
-func subscribe(family int, groups ...uint32) (*netlink.Conn, error) {
+func subscribeGroups(family int, groups ...uint32) (*netlink.Conn, error) {
 	c, err := netlink.Dial(family, nil)
 	if err != nil {
 		return nil, fmt.Errorf("open netlink: %w", err)
@@ -94,8 +94,8 @@ func receiveChanges(ctx context.Context, c *netlink.Conn, matters func(netlink.M
 // kernel tells of a new link's settings before it tells the link's name.
 type hostLinks map[uint32]bool
 
-// note records a link and reports whether it is one of the host's.
-func (h hostLinks) note(index uint32, name string) bool {
+// noteLink records a link and reports whether it is one of the host's.
+func (h hostLinks) noteLink(index uint32, name string) bool {
 	if strings.HasPrefix(name, cni.LinkPrefix) {
 		return false
 	}
@@ -116,7 +116,7 @@ func (h hostLinks) isChangedBy(m netlink.Message) bool {
 	index := binary.NativeEndian.Uint32(m.Data[indexOffset:])
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK:
-		return h.note(index, string(findAttribute(m, unix.SizeofIfInfomsg, unix.IFLA_IFNAME)))
+		return h.noteLink(index, string(findAttribute(m, unix.SizeofIfInfomsg, unix.IFLA_IFNAME)))
 	case unix.RTM_DELLINK:
 		was := h[index]
 		if m.Data[0] == unix.AF_UNSPEC { // otherwise it has only left a bridge

@@ -39,7 +39,7 @@ type comparison struct {
 	value uint32
 }
 
-// assemble returns this program:
+// assembleProgram returns this program:
 //
 //	if the lookup is for protocol and address {
 //		if socket := sockets[0]; socket != nil {
@@ -48,7 +48,7 @@ type comparison struct {
 //		}
 //	}
 //	return pass
-func assemble(protocol int, address netip.AddrPort, sockets int) []instruction {
+func assembleProgram(protocol int, address netip.AddrPort, sockets int) []instruction {
 	const lookup, socket, stack = 6, 7, 10 // registers
 	move := func(to, from uint8) instruction {
 		return instruction{op: unix.BPF_ALU64 | unix.BPF_MOV | unix.BPF_X, registers: from<<4 | to}

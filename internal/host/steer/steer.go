@@ -28,7 +28,7 @@ func Available() bool {
 		return false
 	}
 	defer unix.Close(sockets)
-	program, err := loadProgram(assemble(unix.IPPROTO_TCP, netip.AddrPortFrom(netip.IPv4Unspecified(), 0), sockets))
+	program, err := loadProgram(assembleProgram(unix.IPPROTO_TCP, netip.AddrPortFrom(netip.IPv4Unspecified(), 0), sockets))
 	return err == nil && unix.Close(program) == nil
 }
 
@@ -50,7 +50,7 @@ func Attach(dir string, address netip.AddrPort, socket int) error {
 	if err := putSocket(sockets, socket); err != nil {
 		return fmt.Errorf("add socket to map: %w", err)
 	}
-	program, err := loadProgram(assemble(protocol, address, sockets))
+	program, err := loadProgram(assembleProgram(protocol, address, sockets))
 	if err != nil {
 		return fmt.Errorf("load socket lookup program: %w", err)
 	}

@@ -132,7 +132,7 @@ func (x *ClassChange) Run(ctx context.Context, now time.Time) error {
 			return err
 		}
 	}
-	if err := x.tryFullPeers(func(j *joiner) error { return j.join(ctx, now) }); err != nil {
+	if err := x.tryFullPeers(func(j *joiner) error { return j.joinCluster(ctx, now) }); err != nil {
 		if !surelyRefused(err) {
 			err = hint.Append(err, "say it again with the same token")
 		}

@@ -80,9 +80,9 @@ func Join(ctx context.Context, c Applicant, in Invitation, now time.Time) error 
 		}
 	}
 	j := &joiner{Applicant: c, token: t, at: at, say: in.Say}
-	if err = j.join(ctx, now); errors.Is(err, errEnoughFull) {
+	if err = j.joinCluster(ctx, now); errors.Is(err, errEnoughFull) {
 		j.token.Worker = true // it tells what to ask for; the mesh goes by its record
-		err = j.join(ctx, now)
+		err = j.joinCluster(ctx, now)
 	}
 	if err != nil {
 		return fmt.Errorf("join %s: %w", address, err)
@@ -103,7 +103,7 @@ type joiner struct {
 	key   []byte // by which the mesh knows the machine; nil: it is new there
 }
 
-func (j *joiner) join(ctx context.Context, now time.Time) (err error) {
+func (j *joiner) joinCluster(ctx context.Context, now time.Time) (err error) {
 	attempt, req, err := j.makeRequest()
 	if err != nil {
 		return err

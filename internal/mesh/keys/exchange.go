@@ -117,7 +117,7 @@ func (ro *Rotator) chooseKeyReply(ctx context.Context, req keyRequest, to link.R
 	if err != nil || r == nil {
 		return reply, err
 	}
-	k, err := ro.keyring().Shareable(view)
+	k, err := ro.getKeyring().Shareable(view)
 	if err != nil || !isAhead(k, req) || r.Generation < k.Generation {
 		return reply, err
 	}

@@ -55,7 +55,7 @@ type Rotator struct {
 	Log         *slog.Logger
 }
 
-func (ro *Rotator) keyring() *Keyring { return ro.Fetcher.certs.Keyring }
+func (ro *Rotator) getKeyring() *Keyring { return ro.Fetcher.certs.Keyring }
 
 // CatchUp is [Fetcher.CatchUp] for a peer that runs. It also fails if the peer has missed a whole rotation,
 // and must start again.
@@ -139,7 +139,7 @@ func (ro *Rotator) doRotationStep(ctx context.Context, r *identity.RotationRecor
 	// Without a quorum it would wait, and keep catchUpKeys from what could bring one back.
 	ctx, cancel := context.WithTimeout(ctx, rotationStepWithin)
 	defer cancel()
-	k := ro.keyring().Load()
+	k := ro.getKeyring().Load()
 	if k.ID() != r.Keys {
 		next, err := ro.findNextKeys(ctx, k, r)
 		if err != nil {
@@ -189,7 +189,7 @@ func (ro *Rotator) findNextKeys(ctx context.Context, k *identity.Keyring, r *ide
 
 // useKeyring puts k in force in all components.
 func (ro *Rotator) useKeyring(ctx context.Context, k *identity.Keyring) error {
-	ro.keyring().replaceKeyring(k)
+	ro.getKeyring().replaceKeyring(k)
 	if err := ro.Users.UseKeys(k); err != nil {
 		return err
 	}
@@ -204,7 +204,7 @@ func (ro *Rotator) endOldAccess(ctx context.Context, step identity.Step) error {
 	case identity.StepServe:
 		return ro.recordOwnKey(ctx)
 	case identity.StepDone:
-		ro.Fetcher.certs.Links.CloseUntrusted(ro.keyring().Load().Pool(identity.Peers))
+		ro.Fetcher.certs.Links.CloseUntrusted(ro.getKeyring().Load().Pool(identity.Peers))
 		ro.Users.CloseClients()
 	case identity.StepTrust:
 	}

@@ -28,7 +28,7 @@ type rotationProgress struct {
 func ReadRotation(view store.View) (*identity.RotationRecord, error) {
 	e := view.Get(rotationRecordKey)
 	if e == nil {
-		return nil, nil //nolint:nilnil // documented
+		return nil, nil
 	}
 	r := &identity.RotationRecord{}
 	if err := json.Unmarshal(e.Value, r); err != nil {

@@ -64,7 +64,7 @@ func (ro *Rotator) startRotation(ctx context.Context, theft bool) error {
 	if err != nil {
 		return err
 	}
-	k := ro.keyring().Load()
+	k := ro.getKeyring().Load()
 	if last != nil && last.Step != identity.StepDone && !ro.haveKeysVanished(view, last) {
 		if theft && !last.Theft {
 			return &wire.Refusal{Code: http.StatusConflict, Message: "a rotation is under way whose new keys may be stolen, too: finish it first (`skein ca rotate --finish`)"}
@@ -93,7 +93,7 @@ func (ro *Rotator) startRotation(ctx context.Context, theft bool) error {
 	if k, err = ro.Fetcher.certs.Machine.Keys().Rotate(k, identity.Rotation{Step: identity.StepTrust, Theft: theft, Next: next}); err != nil {
 		return err
 	}
-	ro.keyring().replaceKeyring(k)
+	ro.getKeyring().replaceKeyring(k)
 	held, err := ro.writeRotation(ctx, view, r, changes...)
 	if err == nil && !held {
 		err = &wire.Refusal{Code: http.StatusConflict, Message: "another rotation has begun at the same time"}
@@ -104,7 +104,7 @@ func (ro *Rotator) startRotation(ctx context.Context, theft bool) error {
 // haveKeysVanished reports whether no peer that runs has the keys of a rotation at its first
 // step: the one that made them was lost or has left at once. Nothing is signed by them yet.
 func (ro *Rotator) haveKeysVanished(view store.View, r *identity.RotationRecord) bool {
-	k := ro.keyring().Load()
+	k := ro.getKeyring().Load()
 	if r.Step != identity.StepTrust || k.Rotation != nil && k.Rotation.Next.ID() == r.Keys {
 		return false
 	}
@@ -183,7 +183,7 @@ func SummarizeRotation(r *identity.RotationRecord, out *rotation.Status) {
 
 // describeKeys returns the authorities, this peer's certificates and the last rotation.
 func (ro *Rotator) describeKeys(ctx context.Context) (*rotation.Status, error) {
-	k, view := ro.keyring().Load(), ro.Store.Local()
+	k, view := ro.getKeyring().Load(), ro.Store.Local()
 	out := &rotation.Status{Generation: k.Generation, Answered: string(ro.Self)}
 	for _, a := range identity.Authorities() {
 		for _, ca := range k.Trusted(a) {

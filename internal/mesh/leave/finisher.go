@@ -76,14 +76,14 @@ func (f Finisher) endLeave(ctx context.Context) error {
 			if own := f.Own.Read(); err != nil || isReplaced(m, own.Name, own.ServerID, own.Next) {
 				return err // the objects of that name are another machine's by now
 			}
-			return l.complete(ctx)
+			return l.completeLeave(ctx)
 		}); err != nil {
 			return err
 		}
 		if err := datadir.WriteFarewell(f.Machine.DataDir, &datadir.Farewell{Since: time.Now()}); err != nil {
 			return err
 		}
-	} else if err := l.undo(ctx); err != nil {
+	} else if err := l.undoLeave(ctx); err != nil {
 		return err
 	}
 	f.Log.InfoContext(ctx, "a leave that was cut off has been ended", "left", r.Final)
@@ -128,9 +128,9 @@ func (f Finisher) endRemoval(ctx context.Context, name string, progress leaveRec
 	l.progress, l.keep = progress, l.keepOnPeer
 	ctx, cancel := context.WithTimeout(ctx, undoWithin)
 	defer cancel()
-	end := l.undo
+	end := l.undoLeave
 	if progress.Final {
-		end = func(ctx context.Context) error { return l.retryUntilDone(ctx, l.complete) }
+		end = func(ctx context.Context) error { return l.retryUntilDone(ctx, l.completeLeave) }
 	}
 	if err := end(ctx); err != nil {
 		return err

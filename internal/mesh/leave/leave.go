@@ -72,7 +72,7 @@ func (s *Surroundings) Leave(ctx context.Context, c datadir.Machine, force bool,
 	if before != nil { // it was cut off a moment ago
 		l.progress = *before
 	}
-	if err := l.leave(ctx); err != nil {
+	if err := l.runLeave(ctx); err != nil {
 		return err
 	}
 	if err := datadir.WriteFarewell(c.DataDir, &datadir.Farewell{Since: time.Now()}); err != nil {
@@ -177,8 +177,8 @@ func isHelpersFault(err error) bool {
 	}
 }
 
-// leave does all steps. After a failure it can be called again.
-func (l *leaving) leave(ctx context.Context) error {
+// runLeave does all steps. After a failure it can be called again.
+func (l *leaving) runLeave(ctx context.Context) error {
 	return l.leaveOrAbandon(ctx, context.WithoutCancel(ctx))
 }
 
@@ -188,7 +188,7 @@ func (l *leaving) leaveOrAbandon(ctx, outer context.Context) error {
 		l.say(l.name + " stays: undoing what was done")
 		ctx, cancel := context.WithTimeout(outer, undoWithin)
 		defer cancel()
-		if undo := l.undo(ctx); undo != nil {
+		if undo := l.undoLeave(ctx); undo != nil {
 			return errors.Join(err, hint.Add(fmt.Errorf("undo: %w", undo), "the mesh itself goes on trying to undo it"))
 		}
 		return err
@@ -196,7 +196,7 @@ func (l *leaving) leaveOrAbandon(ctx, outer context.Context) error {
 	// There is no way back from here, so the time is not the caller's.
 	ctx, cancel := context.WithTimeout(outer, undoWithin)
 	defer cancel()
-	if err := l.retryUntilDone(ctx, l.complete); err != nil {
+	if err := l.retryUntilDone(ctx, l.completeLeave); err != nil {
 		return hint.Add(err, "say it again: what is done stays done")
 	}
 	return nil
@@ -260,9 +260,9 @@ func (l *leaving) markLeaving(ctx context.Context, yes bool) error {
 	return nil
 }
 
-// complete does what is left once there is no way back. The API deletes the objects only of a peer
+// completeLeave does what is left once there is no way back. The API deletes the objects only of a peer
 // that is marked as leaving, and another leave or removal that was undone may have taken the mark away.
-func (l *leaving) complete(ctx context.Context) error {
+func (l *leaving) completeLeave(ctx context.Context) error {
 	err := l.deleteObjects(ctx)
 	if !apierrors.IsForbidden(err) {
 		return err
@@ -320,8 +320,8 @@ func (l *leaving) deletePods(ctx context.Context) error {
 	return nil
 }
 
-// undo reverts what drainAndResign has changed, and forgets what was written down.
-func (l *leaving) undo(ctx context.Context) error {
+// undoLeave reverts what drainAndResign has changed, and forgets what was written down.
+func (l *leaving) undoLeave(ctx context.Context) error {
 	if l.progress.Resigned {
 		if err := l.retryUntilDone(ctx, func(ctx context.Context) error { return l.markLeaving(ctx, false) }); err != nil {
 			return err

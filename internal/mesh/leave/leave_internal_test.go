@@ -126,7 +126,7 @@ func TestAPeerThatCannotLeaveStaysAsItWasAndNamesThePods(t *testing.T) {
 		l := &leaving{client: client, helpers: []*rest.Config{{}}, name: "p3", kubeletRuns: true, say: func(string) {}, keep: keepIn(dataDir)}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		err := l.leave(ctx)
+		err := l.runLeave(ctx)
 		if err == nil || !strings.Contains(err.Error(), "default/db-0") {
 			t.Errorf("got %v, want the pod's name", err)
 		}
@@ -162,7 +162,7 @@ func TestALeaveGoesOnThroughAnotherPeerWhenItsHelperFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.progress.Resigned, l.keep = true, keepIn(t.TempDir())
-	if err := l.undo(t.Context()); err != nil {
+	if err := l.undoLeave(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if want := "PATCH /apis/mesh.skein.dev/v1alpha1/peers/p3"; asked.Load() == 0 || patched != want {

@@ -37,7 +37,7 @@ func readLeaveRecord(dataDir string) (*leaveRecord, error) {
 	return r, nil
 }
 
-func (r *leaveRecord) write(dataDir string) error {
+func (r *leaveRecord) writeRecord(dataDir string) error {
 	if err := statefile.Write(filepath.Join(dataDir, datadir.LeaveFile), r, statefile.Synced|statefile.IfChanged); err != nil {
 		return fmt.Errorf("write down how far the leave has come: %w", err)
 	}
@@ -61,7 +61,7 @@ func keepIn(dataDir string) progressKeeper {
 		if r == nil {
 			return removeLeaveRecord(dataDir)
 		}
-		return r.write(dataDir)
+		return r.writeRecord(dataDir)
 	}
 }
 

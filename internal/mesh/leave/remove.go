@@ -75,7 +75,7 @@ func Remove(ctx context.Context, cfg *rest.Config, name string, force bool, say 
 	}
 	ctx, cancel := context.WithTimeout(ctx, removeWithin)
 	defer cancel()
-	if err := l.leave(ctx); err != nil {
+	if err := l.runLeave(ctx); err != nil {
 		return err
 	}
 	say(name + " is removed; should the machine come back, it finds that out and ends its pods. `skein token create` lets another take its place")
@@ -231,5 +231,5 @@ func (d Departure) Run(ctx context.Context, cfg *rest.Config) error {
 		return err
 	}
 	l.ignoreBudgets, l.say, l.keep = d.Force, d.Say, l.keepOnPeer
-	return l.leave(ctx)
+	return l.runLeave(ctx)
 }

@@ -39,7 +39,7 @@ func loadWitness(dataDir string) (s witnessState, err error) {
 	return s, nil
 }
 
-func (s witnessState) write(dataDir string) error {
+func (s witnessState) writeState(dataDir string) error {
 	if err := statefile.Write(filepath.Join(dataDir, witnessFile), s, statefile.Synced|statefile.IfChanged); err != nil {
 		return fmt.Errorf("write witness: %w", err)
 	}
@@ -81,7 +81,7 @@ func (s *witnessState) joinMesh(ctx context.Context, c Config) error {
 		err = datadir.MakePrivate(c.DataDir)
 	}
 	if err == nil {
-		err = errors.Join(s.write(c.DataDir), raftstore.Create(filepath.Join(c.DataDir, datadir.RaftDir), identity.WitnessID(fingerprint)))
+		err = errors.Join(s.writeState(c.DataDir), raftstore.Create(filepath.Join(c.DataDir, datadir.RaftDir), identity.WitnessID(fingerprint)))
 	}
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func (s *witnessState) joinMesh(ctx context.Context, c Config) error {
 		return fmt.Errorf("join %s: %w", c.Address, join.ExplainError(err))
 	}
 	s.Token, s.Address = token.ID, c.Address
-	return s.write(c.DataDir)
+	return s.writeState(c.DataDir)
 }
 
 var errOtherToken = errors.New("this witness has joined already, with another token")
@@ -110,5 +110,5 @@ func (s *witnessState) prepareStart(c Config) error {
 		}
 	}
 	s.Address = c.Address
-	return s.write(c.DataDir) // which writes nothing if that is as it was
+	return s.writeState(c.DataDir) // which writes nothing if that is as it was
 }

@@ -83,7 +83,7 @@ func Run(ctx context.Context, c Config, out io.Writer) (err error) {
 	}
 	if err = w.state.prepareStart(c); err == nil {
 		w.given = w.state.Address
-		err = w.run(ctx)
+		err = w.runWitness(ctx)
 	}
 	if errors.Is(err, errWitnessRemoved) || errors.Is(err, errOtherToken) || errors.Is(err, raftstore.ErrLost) {
 		return parts.Fatal(hint.Add(err, "to join anew: `skein remove "+string(w.state.Name)+"` on a peer that still shows it, delete "+c.DataDir+", and use a new token"))
@@ -91,7 +91,7 @@ func Run(ctx context.Context, c Config, out io.Writer) (err error) {
 	return err
 }
 
-func (w *witness) run(ctx context.Context) error {
+func (w *witness) runWitness(ctx context.Context) error {
 	cert, err := w.state.Pair.TLS()
 	if err != nil {
 		return err
@@ -262,7 +262,7 @@ func (w *witness) acceptGreeting(ctx context.Context, g identity.WitnessGreeting
 	case known.Removed, same && g.Removed, g.Cluster.Supersedes(known.Cluster):
 		// For good: else it could make a quorum with a peer that was left out of the recovery.
 		w.state.Mesh.Removed = true
-		return errors.Join(errWitnessRemoved, w.state.write(w.dataDir))
+		return errors.Join(errWitnessRemoved, w.state.writeState(w.dataDir))
 	case !same:
 		return fmt.Errorf("the peer is of incarnation %s: %w", g.Cluster.Incarnation, link.ErrOtherMesh)
 	case !g.Welcome:
@@ -273,7 +273,7 @@ func (w *witness) acceptGreeting(ctx context.Context, g identity.WitnessGreeting
 	if w.state.Mesh = g; slices.Equal(g.Peers, known.Peers) {
 		return nil
 	}
-	if err := w.state.write(w.dataDir); err != nil {
+	if err := w.state.writeState(w.dataDir); err != nil {
 		w.log.WarnContext(ctx, "addresses of the full peers were not saved", "err", err)
 	}
 	select {
