@@ -50,8 +50,8 @@ func openBucket(t Target) (*bucket, error) {
 		return nil, fmt.Errorf("%s: want %sBUCKET/PREFIX", t.Location, bucketScheme)
 	}
 	if t.AccessKey == "" || t.SecretKey == "" {
-		return nil, hint.Add(fmt.Errorf("%s: credentials of the store are missing", t.Location),
-			"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or have them in ~/.aws/credentials")
+		return nil, hint.Add(fmt.Errorf("%s: credentials for the object store are missing", t.Location),
+			"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or put them in ~/.aws/credentials")
 	}
 	client, err := minio.New(u.Host, &minio.Options{
 		Creds: credentials.NewStaticV4(t.AccessKey, t.SecretKey, t.SessionToken), Secure: u.Scheme == "https", MaxRetries: requestTries,
@@ -113,12 +113,12 @@ func (b *bucket) Write(ctx context.Context, name string, write func(io.Writer) e
 		SendContentMd5:       true, // Object Lock requires a checksum, and this is the one that all stores know
 		DisableContentSha256: true, // not all stores know bodies that are signed in chunks; Keep reads the backup back
 	})
-	_ = r.CloseWithError(errors.New("the store takes no more")) // ends write if it is not done
+	_ = r.CloseWithError(errors.New("the object store stopped accepting data")) // ends write if it is not done
 	if failed := <-written; failed != nil && (err == nil || errors.Is(err, failed)) {
 		return failed
 	}
 	if err != nil {
-		return b.explainError("send to the store", err)
+		return b.explainError("upload to the object store", err)
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func (b *bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
 		_, err = o.Stat() // the request
 	}
 	if err != nil {
-		return nil, b.explainError("read from the store", err)
+		return nil, b.explainError("download from the object store", err)
 	}
 	return o, nil
 }
@@ -150,7 +150,7 @@ func (b *bucket) RemoveParts(ctx context.Context, abandoned func(string, time.Ti
 	var names []string
 	for u := range b.client.ListIncompleteUploads(ctx, b.name, b.key(namePrefix), false) {
 		if u.Err != nil {
-			return b.explainError("list uploads that were cut off", u.Err)
+			return b.explainError("list interrupted uploads", u.Err)
 		}
 		if name := path.Base(u.Key); abandoned(name, u.Initiated) {
 			names = append(names, name)
@@ -158,7 +158,7 @@ func (b *bucket) RemoveParts(ctx context.Context, abandoned func(string, time.Ti
 	}
 	for _, name := range names {
 		if err := b.client.RemoveIncompleteUpload(ctx, b.name, b.key(name)); err != nil {
-			return b.explainError("remove an upload that was cut off", err)
+			return b.explainError("remove an interrupted upload", err)
 		}
 	}
 	return nil
@@ -173,9 +173,9 @@ func (b *bucket) explainError(what string, err error) error {
 	err = fmt.Errorf("%s: bucket %s at %s: %w", what, b.name, b.client.EndpointURL().Host, err)
 	switch {
 	case told.Code == minio.NoSuchBucket:
-		return hint.Add(err, "make the bucket, or name another")
+		return hint.Add(err, "create the bucket, or use another one")
 	case told.StatusCode == http.StatusForbidden:
-		return hint.Add(err, "the credentials must allow to list, read, write and delete objects")
+		return hint.Add(err, "the credentials must allow listing, reading, writing and deleting objects")
 	}
 	return err
 }

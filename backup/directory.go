@@ -46,7 +46,7 @@ func (d directory) List(context.Context) ([]Kept, error) {
 func (d directory) readEntries() ([]fs.DirEntry, error) {
 	entries, err := os.ReadDir(string(d))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, hint.Add(fmt.Errorf("there is no directory %s", string(d)), "make or mount it: `mkdir -m 700 "+string(d)+"`")
+		return nil, hint.Add(fmt.Errorf("there is no directory %s", string(d)), "create or mount it: `mkdir -m 700 "+string(d)+"`")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list backups: %w", err)

@@ -93,7 +93,7 @@ func NewKeeper(c Config) *Keeper {
 func (k *Keeper) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if err := k.followSchedule(ctx); err != nil && !errors.Is(err, store.ErrCompacted) && ctx.Err() == nil {
-			k.Log.DebugContext(ctx, "cannot follow the backup schedule, trying again", "err", err)
+			k.Log.DebugContext(ctx, "cannot run the backup schedule, trying again", "err", err)
 			_ = sleep.For(ctx, time.Second)
 		}
 	}
@@ -275,7 +275,7 @@ func (k *Keeper) tryBackup(ctx context.Context, s *Schedule, due time.Time) (mad
 		}
 	}
 	if err := place.RemoveParts(ctx, func(name string, begun time.Time) bool { return isAbandoned(name, begun, made.Name) }); err != nil {
-		k.Log.DebugContext(ctx, "cannot remove what backups have left that were cut off", "err", err)
+		k.Log.DebugContext(ctx, "cannot clean up after interrupted backups", "err", err)
 	}
 	write := func(w io.Writer) error { return k.Write(ctx, w) }
 	made.Size, err = Keep(ctx, place, made.String(), func(w io.Writer) error { return Seal(w, to, write) })

@@ -279,7 +279,7 @@ func TestNobodyMakingBackupsIsAProblem(t *testing.T) {
 			t.Errorf("too early: %q", st.Problem)
 		}
 		time.Sleep(time.Hour)
-		if st := m.state(); !strings.HasPrefix(st.Problem, "none was made since ") {
+		if st := m.state(); !strings.HasPrefix(st.Problem, "no backup since ") {
 			t.Errorf("problem %q", st.Problem)
 		}
 	})
@@ -294,7 +294,7 @@ func TestAFirstBackupThatNeverComesIsAProblem(t *testing.T) {
 			t.Errorf("too early: %q", st.Problem)
 		}
 		time.Sleep(time.Hour)
-		if st := m.state(); !strings.HasPrefix(st.Problem, "none was made since ") {
+		if st := m.state(); !strings.HasPrefix(st.Problem, "no backup since ") {
 			t.Errorf("problem %q", st.Problem)
 		}
 	})

@@ -79,9 +79,9 @@ func (t Target) Open() (Place, error) {
 	case t.Shared():
 		return openBucket(t)
 	case t.Endpoint != "":
-		return nil, fmt.Errorf("%s: an endpoint goes with %sBUCKET/PREFIX", t.Location, bucketScheme)
+		return nil, fmt.Errorf("%s: an endpoint applies only to %sBUCKET/PREFIX", t.Location, bucketScheme)
 	case !filepath.IsAbs(t.Location):
-		return nil, hint.Add(fmt.Errorf("%q: want the whole path of a directory, or %sBUCKET/PREFIX", t.Location, bucketScheme), "a path begins with /")
+		return nil, hint.Add(fmt.Errorf("%q: want the absolute path of a directory, or %sBUCKET/PREFIX", t.Location, bucketScheme), "an absolute path begins with /")
 	}
 	return directory(t.Location), nil
 }
@@ -98,7 +98,7 @@ const (
 func Keep(ctx context.Context, p Place, name string, write func(io.Writer) error) (int64, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := time.AfterFunc(longestSilence, func() { cancel(fmt.Errorf("nothing went on there for %v", longestSilence)) })
+	silence := time.AfterFunc(longestSilence, func() { cancel(fmt.Errorf("no progress for %v", longestSilence)) })
 	defer silence.Stop()
 	explain := func(what string, err error) error {
 		if cause := context.Cause(ctx); cause != nil {
@@ -128,7 +128,7 @@ func verifyBackup(ctx context.Context, p Place, name string, written, read *meas
 		return err
 	}
 	if read.size != written.size || !bytes.Equal(read.Sum(nil), written.Sum(nil)) {
-		return fmt.Errorf("%d bytes were written, and %d others are there", written.size, read.size)
+		return fmt.Errorf("wrote %d bytes, but read back %d bytes that differ", written.size, read.size)
 	}
 	return nil
 }

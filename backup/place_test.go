@@ -219,7 +219,7 @@ func TestABackupThatReadsOtherwiseThanWrittenIsRemoved(t *testing.T) {
 	testPlaces(t, func(t *testing.T, p backup.Place) {
 		t.Helper()
 		_, err := backup.Keep(t.Context(), damaged{p}, name("p1", 1, time.Now()).String(), writeText("whole"))
-		if err == nil || !strings.Contains(err.Error(), "5 bytes were written") {
+		if err == nil || !strings.Contains(err.Error(), "wrote 5 bytes") {
 			t.Errorf("got %v", err)
 		}
 		if left := listNames(t, p); len(left) > 0 {

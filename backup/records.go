@@ -40,7 +40,7 @@ func (r *records) readSchedule(ctx context.Context, view store.View) (*Schedule,
 	}
 	raw, _, err := r.sealer.TransformFromStorage(ctx, e.Value, value.DefaultContext(ScheduleKey))
 	if err != nil {
-		return nil, fmt.Errorf("open the backup schedule: %w", err)
+		return nil, fmt.Errorf("decrypt the backup schedule: %w", err)
 	}
 	s := &Schedule{}
 	if err := json.Unmarshal(raw, s); err != nil {
@@ -50,7 +50,7 @@ func (r *records) readSchedule(ctx context.Context, view store.View) (*Schedule,
 }
 
 // errChanged says that two administrators have set the schedule at the same time.
-var errChanged = errors.New("somebody else has changed the schedule at this very moment")
+var errChanged = errors.New("the schedule was changed concurrently")
 
 // writeSchedule replaces the schedule, nil for none, and forgets the results of the old one.
 func (r *records) writeSchedule(ctx context.Context, s *Schedule) error {
@@ -69,7 +69,7 @@ func (r *records) writeSchedule(ctx context.Context, s *Schedule) error {
 			return fmt.Errorf("encode the backup schedule: %w", err)
 		}
 		if op.Value, err = r.sealer.TransformToStorage(ctx, raw, value.DefaultContext(ScheduleKey)); err != nil {
-			return fmt.Errorf("seal the backup schedule: %w", err)
+			return fmt.Errorf("encrypt the backup schedule: %w", err)
 		}
 		op.Delete = false
 	}
@@ -103,7 +103,7 @@ func readResults(view store.View, s *Schedule) (map[string]Result, error) {
 func (r *records) writeResult(ctx context.Context, place string, result Result, f *role.Fence) error {
 	raw, err := json.Marshal(result)
 	if err != nil {
-		return fmt.Errorf("encode what became of a backup: %w", err)
+		return fmt.Errorf("encode the backup result: %w", err)
 	}
 	_, err = r.store.Propose(ctx, store.Txn{Ops: []store.Op{{Key: resultKeys + place, Value: raw}}, Fence: f})
 	return err
@@ -144,7 +144,7 @@ func (r *records) readState(ctx context.Context, view store.View, recorded func(
 		newest, due = s.Set, s.Set
 	}
 	if len(problems) == 0 && now.Sub(due) > grace {
-		problems = append(problems, "none was made since "+newest.Format(time.RFC3339))
+		problems = append(problems, "no backup since "+newest.Format(time.RFC3339))
 	}
 	out.Problem = strings.Join(problems, "; ")
 	return out, nil

@@ -85,7 +85,7 @@ func (s *Schedule) Check(now time.Time) error {
 		return err
 	}
 	if s.SessionToken != "" {
-		return hint.Add(errors.New("the credentials of the store expire"), "make some for the mesh that do not, which may do no more than it needs")
+		return hint.Add(errors.New("the object store's credentials are temporary"), "create long-lived credentials for the cluster, with only the permissions that it needs")
 	}
 	times, err := cron.ParseStandard(s.Cron)
 	if err != nil {
@@ -96,7 +96,7 @@ func (s *Schedule) Check(now time.Time) error {
 		return fmt.Errorf("schedule %q: there is no such day", s.Cron)
 	}
 	if times.Next(first).Sub(first) < time.Minute {
-		return fmt.Errorf("schedule %q: at most one backup a minute can be made", s.Cron)
+		return fmt.Errorf("schedule %q: at most one backup a minute is allowed", s.Cron)
 	}
 	return nil
 }

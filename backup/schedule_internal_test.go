@@ -56,7 +56,7 @@ func TestASchedulesErrorsAreToldWhenItIsSet(t *testing.T) {
 	for want, change := range map[string]func(*Schedule){
 		"at least one backup":   func(s *Schedule) { s.Keep = 0 },
 		"recipient":             func(s *Schedule) { s.Recipient = "me" },
-		"whole path":            func(s *Schedule) { s.Location = "backups" },
+		"absolute path":         func(s *Schedule) { s.Location = "backups" },
 		`schedule "daily"`:      func(s *Schedule) { s.Cron = "daily" },
 		"there is no such day":  func(s *Schedule) { s.Cron = "0 0 30 2 *" },
 		"at most one backup a ": func(s *Schedule) { s.Cron = "@every 5s" },

@@ -13,20 +13,20 @@ import (
 func Seal(w io.Writer, to age.Recipient, write func(io.Writer) error) error {
 	sealed, err := age.Encrypt(w, to)
 	if err != nil {
-		return fmt.Errorf("seal the backup: %w", err)
+		return fmt.Errorf("encrypt the backup: %w", err)
 	}
 	packed := gzip.NewWriter(sealed)
 	if err := write(packed); err != nil {
 		return err
 	}
 	if err := errors.Join(packed.Close(), sealed.Close()); err != nil {
-		return fmt.Errorf("seal the backup: %w", err)
+		return fmt.Errorf("encrypt the backup: %w", err)
 	}
 	return nil
 }
 
 // ErrOtherKey is wrapped by the error of Unseal for a backup that none of the keys opens.
-var ErrOtherKey = errors.New("it was sealed for another key")
+var ErrOtherKey = errors.New("it was encrypted for another key")
 
 // Unseal returns a reader of what [Seal] had written. It fails at its end if the backup was
 // changed or cut off.

@@ -52,7 +52,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			reply, err = s.ReadState(r.Context())
 		}
 	default:
-		http.Error(w, "only GET, PUT and DELETE are known", http.StatusMethodNotAllowed)
+		http.Error(w, "only GET, PUT and DELETE are allowed", http.StatusMethodNotAllowed)
 		return
 	}
 	if err != nil {

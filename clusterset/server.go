@@ -105,7 +105,7 @@ func (k *Links) addLink(ctx context.Context, a api.Addition) error {
 		return refusal{fmt.Errorf("the token is for a cluster with pod CIDRs %v, but this cluster has %v", t.ToRanges, k.cfg.PodRanges)}
 	}
 	if !isWithinRanges(t.Ranges, a.Pods) {
-		return refusal{fmt.Errorf("the token would have %v routed to %s: if these are its pods, name them with --pods", t.Ranges, a.Name)}
+		return refusal{fmt.Errorf("the token would route %v to %s: if these are its pod CIDRs, confirm them with --pods", t.Ranges, a.Name)}
 	}
 	l := newLink(a.Name, t.Ranges, a.Users)
 	l.RemoteKey, l.Secret, l.Peers, l.Extra = t.Key, t.Secret, t.Peers, t.Extra

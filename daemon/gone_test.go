@@ -25,7 +25,7 @@ func (p *apiPeer) removeBy(name string, force bool) error {
 func mustBeRemoved(t *testing.T, name string, err error) {
 	t.Helper()
 	var hint interface{ Hint() string }
-	if daemon.ExitCode(err) != guard.ExitConfig || !strings.Contains(err.Error(), "peer "+name+" was removed from the mesh") || !errors.As(err, &hint) {
+	if daemon.ExitCode(err) != guard.ExitConfig || !strings.Contains(err.Error(), "peer "+name+" was removed from the cluster") || !errors.As(err, &hint) {
 		t.Errorf("peer %s ended with %v; want that it was removed, for good, and what to do", name, err)
 	}
 }
@@ -41,10 +41,10 @@ func TestAPeerThatWasRemovedFindsItOut(t *testing.T) {
 	if err := first.removeBy("third", false); err == nil || !strings.Contains(err.Error(), "third is not dead but Stopped") {
 		t.Errorf("a machine that lives is removed without force: %v", err)
 	}
-	if err := first.removeBy("nobody", false); err == nil || !strings.Contains(err.Error(), "the mesh has no peer nobody") {
+	if err := first.removeBy("nobody", false); err == nil || !strings.Contains(err.Error(), "the cluster has no peer nobody") {
 		t.Errorf("remove who is not there: %v", err)
 	}
-	if err := first.removeBy("first", true); err == nil || !strings.Contains(err.Error(), "answers here") {
+	if err := first.removeBy("first", true); err == nil || !strings.Contains(err.Error(), "you are connected to") {
 		t.Errorf("remove the peer that answers: %v", err)
 	}
 	if err := first.removeBy("third", true); err != nil {
@@ -85,7 +85,7 @@ func TestTheOnlyVoterHandsOverWhenItLeaves(t *testing.T) {
 	}
 	second.join(first)
 	first.eventually("it knows the other", func() bool { return len(around(first).Others) == 1 })
-	if loss := around(first).Loss(); !strings.HasPrefix(loss, "first is the only voter: second can change nothing") {
+	if loss := around(first).Loss(); !strings.HasPrefix(loss, "first is the only voter: second cannot make changes") {
 		t.Errorf("what stops without the only voter: %q", loss)
 	}
 	second.stop()

@@ -35,7 +35,7 @@ func TestPeersDoNotCallEachOtherThroughTheProxy(t *testing.T) {
 		if around, err := daemon.LookAround(t.Context(), second.config); err != nil || around.There == nil {
 			t.Errorf("a command on a peer reaches no other: %v", err)
 		}
-		if err := third.lose("raft"); err == nil || !strings.Contains(err.Error(), "begins anew") {
+		if err := third.lose("raft"); err == nil || !strings.Contains(err.Error(), "starting over") {
 			t.Errorf("a peer without its data does not come back: %v", err)
 		}
 		if err := first.removeBy("third", true); err != nil {

@@ -42,7 +42,7 @@ func TestOfTwoMachinesWithOneNameOneIsAdmitted(t *testing.T) {
 		return slices.ContainsFunc(first.status().Peers, func(p status.Peer) bool { return p.Name == "debian" && p.Health == "Dead" })
 	})
 	for _, err := range append(errs, daemon.Join(t.Context(), late.config, daemon.Invitation{Address: at, Token: token}, time.Now())) {
-		if err != nil && !strings.Contains(err.Error(), "a peer of that name") {
+		if err != nil && !strings.Contains(err.Error(), "a peer with that name") {
 			t.Errorf("refused with %v", err)
 		}
 	}

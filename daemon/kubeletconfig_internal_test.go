@@ -27,7 +27,7 @@ func TestFlagsOutrankTheKubeletsFile(t *testing.T) {
 	if err != nil || *s.PodPidsLimit != 100 || *s.ImageGCHighThresholdPercent != 90 {
 		t.Fatalf("got %+v, %v", s, err)
 	}
-	if got := n.adviseKubeletConfig(t.Context()); len(got) != 1 || !strings.Contains(got[0], "podPidsLimit is not honoured") {
+	if got := n.adviseKubeletConfig(t.Context()); len(got) != 1 || !strings.Contains(got[0], "podPidsLimit is ignored") {
 		t.Errorf("got %q", got)
 	}
 }

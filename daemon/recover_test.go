@@ -31,7 +31,7 @@ func TestAPeerThatWasLeftOutOfARecoveryComesBackAsANewServer(t *testing.T) {
 		_, err := daemon.FindRecovery(t.Context(), first.config, true, func(string) {})
 		return err != nil && strings.Contains(err.Error(), "recovered on second")
 	})
-	if err := first.tryStart(); err == nil || !strings.Contains(err.Error(), "begins anew") {
+	if err := first.tryStart(); err == nil || !strings.Contains(err.Error(), "starting over") {
 		t.Fatalf("start with the data of the old incarnation: %v", err)
 	}
 	first.serve()

@@ -58,7 +58,7 @@ func TestAPeerWithoutItsDataComesBackAsANewServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	cluster := first.status().Cluster
-	if err := first.lose("raft"); err == nil || !strings.Contains(err.Error(), "begins anew") || daemon.ExitCode(err) == guard.ExitConfig {
+	if err := first.lose("raft"); err == nil || !strings.Contains(err.Error(), "starting over") || daemon.ExitCode(err) == guard.ExitConfig {
 		t.Fatalf("start without data: %v", err)
 	}
 	first.serve()
@@ -129,7 +129,7 @@ func TestAPeerThatJoinedInLostWritesComesBackByItself(t *testing.T) {
 	if err := <-ended; err == nil || daemon.ExitCode(err) == guard.ExitConfig {
 		t.Fatalf("the peer that the mesh has forgotten: %v; want it to start again", err)
 	}
-	if err := second.tryStart(); err == nil || !strings.Contains(err.Error(), "begins anew") {
+	if err := second.tryStart(); err == nil || !strings.Contains(err.Error(), "starting over") {
 		t.Fatalf("its next start: %v", err)
 	}
 	second.serve()

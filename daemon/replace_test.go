@@ -100,7 +100,7 @@ func TestAPeerBecomesTheServerThatTheMeshWasToldOf(t *testing.T) {
 		t.Errorf("a peer that cannot keep its new id has told the mesh of it: %s", now)
 	}
 	unblock()
-	if err := third.tryStart(); err == nil || !strings.Contains(err.Error(), "begins anew") {
+	if err := third.tryStart(); err == nil || !strings.Contains(err.Error(), "starting over") {
 		t.Fatalf("start without data: %v", err)
 	}
 	third.serve()
@@ -111,7 +111,7 @@ func TestAPeerBecomesTheServerThatTheMeshWasToldOf(t *testing.T) {
 	if err := second.client.Discovery().RESTClient().Patch("application/merge-patch+json").AbsPath(peersPath + "third").Body(patch).Do(t.Context()).Error(); err != nil {
 		t.Fatal(err)
 	}
-	if err := third.tryStart(); err == nil || !strings.Contains(err.Error(), "begins anew") {
+	if err := third.tryStart(); err == nil || !strings.Contains(err.Error(), "starting over") {
 		t.Fatalf("start after the mesh was told of another server: %v", err)
 	}
 	third.serve()
@@ -168,7 +168,7 @@ func TestTheOnlyVoterOfTwoPeersGoesOnWhenItIsTold(t *testing.T) {
 	for i := range 30 { // more than it has lost: only then can they be compared
 		first.note(fmt.Sprint("later-", i))
 	}
-	if err := <-ended; err == nil || !strings.Contains(err.Error(), "begins anew") {
+	if err := <-ended; err == nil || !strings.Contains(err.Error(), "starting over") {
 		t.Errorf("a peer that has more than the only voter: %v; want it to give that up", err)
 	}
 	second.serve()

@@ -96,7 +96,7 @@ func TestAWorkerCannotHaveANameOfTheAPI(t *testing.T) {
 		if refusal := first.changeSANs(value); refusal != "" {
 			t.Fatal(refusal)
 		}
-		if err := join(t.Context(), "w1"); err == nil || !strings.Contains(err.Error(), "pose as the API") {
+		if err := join(t.Context(), "w1"); err == nil || !strings.Contains(err.Error(), "impersonate the API") {
 			t.Errorf("a worker joins though tls-san is %s: %v", value, err)
 		}
 	}
@@ -105,7 +105,7 @@ func TestAWorkerCannotHaveANameOfTheAPI(t *testing.T) {
 	}
 	joinWorker(t, first, "w1")
 	for _, value := range []string{"w1", "127.0.0.1"} {
-		if refusal := first.changeSANs(value); !strings.Contains(refusal, "pose as the API") {
+		if refusal := first.changeSANs(value); !strings.Contains(refusal, "impersonate the API") {
 			t.Errorf("tls-san becomes %s though a worker has that: %q", value, refusal)
 		}
 	}

@@ -229,12 +229,12 @@ func TestAWitnessTokenAdmitsOneWitnessAndNothingElse(t *testing.T) {
 		req               any
 		refusal           string
 	}{
-		{"it admits no peer", identity.JoinPath, token, identity.JoinRequest{}, "is a witness's"},
+		{"it admits no peer", identity.JoinPath, token, identity.JoinRequest{}, "is a witness token"},
 		{"nor with another prefix", identity.JoinPath, strings.Replace(token, "skein1v", "skein1", 1), identity.JoinRequest{}, "not known"},
-		{"a worker's admits no witness", identity.WitnessJoinPath, p.token(true), ask("pi", "a"), "not a witness's"},
+		{"a worker's admits no witness", identity.WitnessJoinPath, p.token(true), ask("pi", "a"), "not a witness token"},
 		{"nor with another prefix", identity.WitnessJoinPath, strings.Replace(p.token(true), "skein1w", "skein1v", 1), ask("pi", "a"), "not known"},
-		{"a peer's name is taken", identity.WitnessJoinPath, token, ask("solo", "a"), "peer of that name"},
-		{"a server id is no name", identity.WitnessJoinPath, token, ask("witness-aa", "a"), "server ids begin so"},
+		{"a peer's name is taken", identity.WitnessJoinPath, token, ask("solo", "a"), "peer with that name"},
+		{"a server id is no name", identity.WitnessJoinPath, token, ask("witness-aa", "a"), "reserved for server ids"},
 		{"a key is needed", identity.WitnessJoinPath, token, ask("pi", "z"), "fingerprint"},
 		{"it admits one", identity.WitnessJoinPath, token, ask("pi", "a"), ""},
 		{"which may ask again", identity.WitnessJoinPath, token, ask("pi", "a"), ""},
@@ -249,7 +249,7 @@ func TestAWitnessTokenAdmitsOneWitnessAndNothingElse(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := daemon.Join(t.Context(), namesake, daemon.Invitation{Address: p.address(), Token: p.token(false)}, time.Now())
-	if err == nil || !strings.Contains(err.Error(), "a witness of that name") {
+	if err == nil || !strings.Contains(err.Error(), "a witness with that name") {
 		t.Errorf("a peer with the witness's name: %v", err)
 	}
 	p.eventually("the removal", func() bool { return p.remove("pi") == nil })
@@ -276,7 +276,7 @@ func TestAWitnessWithoutItsLogDoesNotVoteAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	w = startWitness(t, c)
-	if <-w.ended; daemon.ExitCode(w.err) != guard.ExitConfig || !strings.Contains(w.err.Error(), "data are lost") {
+	if <-w.ended; daemon.ExitCode(w.err) != guard.ExitConfig || !strings.Contains(w.err.Error(), "data is lost") {
 		t.Errorf("it has ended with %v", w.err)
 	}
 }

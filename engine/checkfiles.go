@@ -31,10 +31,10 @@ func (e *Engine) CheckRegistries(ctx context.Context) (errs []error) {
 		dir := filepath.Join(root, host.Name())
 		files, _ := os.ReadDir(dir)
 		if files == nil && userfile.HasExtension(dir, ".yaml", ".yml", ".toml", ".json", ".crt") {
-			errs = append(errs, fmt.Errorf("%s is not read: each registry has a directory there, with a %s (docs/guides/images.md)", dir, hostsFile))
+			errs = append(errs, fmt.Errorf("%s is ignored: each registry needs its own directory with a %s (docs/guides/images.md)", dir, hostsFile))
 		}
 		if i := slices.IndexFunc(files, isMisnamedHostsFile); i >= 0 && !slices.ContainsFunc(files, func(f os.DirEntry) bool { return f.Name() == hostsFile }) {
-			errs = append(errs, fmt.Errorf("%s is not read: call it %s", filepath.Join(dir, files[i].Name()), hostsFile))
+			errs = append(errs, fmt.Errorf("%s is ignored: rename it to %s", filepath.Join(dir, files[i].Name()), hostsFile))
 		}
 		if len(files) == 0 {
 			continue

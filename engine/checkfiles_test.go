@@ -22,8 +22,8 @@ func TestRegistryFilesThatContainerdPassesOverAreNamed(t *testing.T) {
 		{"a/hosts.toml", mirror + `capabilities = ["pull, resolve"]`, "a capability"},
 		{"a/hosts.toml", mirror + `ca = "missing.crt"`, "missing.crt"},
 		{"a/ca.crt", "no certificate", "ca.crt"},
-		{"a/Hosts.TOML", mirror, "call it hosts.toml"},
-		{"registries.yaml", "mirrors: {}", "registries.yaml is not read"},
+		{"a/Hosts.TOML", mirror, "rename it to hosts.toml"},
+		{"registries.yaml", "mirrors: {}", "registries.yaml is ignored"},
 	} {
 		dir := t.TempDir()
 		path := filepath.Join(dir, "registry", row.name)

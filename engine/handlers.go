@@ -177,7 +177,7 @@ func (e *Engine) readDropIn(ctx context.Context, path string) (dropIn, error) {
 }
 
 // errHangs refuses a program for which containerd would wait for ever, without serving anybody.
-var errHangs = errors.New("it does not end")
+var errHangs = errors.New("it does not exit")
 
 // tryPrograms returns an error if a program of the handler is missing or hangs. That it fails
 // means nothing: older ones do not know the question.

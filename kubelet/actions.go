@@ -114,7 +114,7 @@ func (w *podWorker) createSandbox(ctx context.Context, pod *corev1.Pod, attempt 
 		return refresh, err
 	}
 	if err := os.MkdirAll(n.PodLogDir(pod), 0o755); err != nil {
-		return refresh, fmt.Errorf("make log directory: %w", err)
+		return refresh, fmt.Errorf("create log directory: %w", err)
 	}
 	cfg := spec.Sandbox(pod, n, attempt)
 	_, err = w.k.runtime.RunPodSandbox(ctx, &runtimeapi.RunPodSandboxRequest{Config: cfg, RuntimeHandler: handler})
@@ -139,7 +139,7 @@ func (w *podWorker) waitUntilAllowed(ctx context.Context, pod *corev1.Pod) error
 		}
 		if !told && ctx.Err() == nil {
 			told = true
-			w.recordEvent(corev1.EventTypeWarning, "WaitsToStart", "Starting", "It may not start yet: "+err.Error(), "")
+			w.recordEvent(corev1.EventTypeWarning, "WaitsToStart", "Starting", "Pod cannot start yet: "+err.Error(), "")
 		}
 		if err := sleep.For(ctx, allowPause); err != nil {
 			return fmt.Errorf("wait until the pod may start: %w", err)

@@ -46,14 +46,14 @@ func checkEnforcement(s *configfile.Settings, m machineInfo) error {
 		return fmt.Errorf("memorySwap.swapBehavior: %q is not %s or %s", b, noSwap, limitedSwap)
 	}
 	if isTrue(s.FailSwapOn) && m.swap > 0 {
-		return errors.New("failSwapOn: the machine has swap")
+		return errors.New("failSwapOn: the machine has swap enabled")
 	}
 	cgroups := listReservedCgroups(s, reservation{})
 	for _, key := range s.EnforceNodeAllocatable {
 		switch i := slices.IndexFunc(cgroups, func(c reservedCgroup) bool { return c.key == key }); {
 		case key == enforcePods, key == "none" && len(s.EnforceNodeAllocatable) == 1:
 		case i < 0:
-			return fmt.Errorf("enforceNodeAllocatable: %q is not pods, kube-reserved or system-reserved, nor none alone", key)
+			return fmt.Errorf("enforceNodeAllocatable: %q is invalid: want pods, kube-reserved or system-reserved, or only none", key)
 		case cgroups[i].path == "":
 			return fmt.Errorf("enforceNodeAllocatable: %s needs its cgroup, in kubeReservedCgroup or systemReservedCgroup", key)
 		}
@@ -65,7 +65,7 @@ func checkEnforcement(s *configfile.Settings, m machineInfo) error {
 func (k *Kubelet) enforceReservations(ctx context.Context) error {
 	s := &k.cfg.Settings
 	if s.MemorySwap.SwapBehavior == limitedSwap && !k.cgroups.Unified() {
-		k.log.WarnContext(ctx, "setting of the kubelet not honoured", "field", "memorySwap.swapBehavior", "why", "LimitedSwap needs cgroup v2")
+		k.log.WarnContext(ctx, "kubelet setting ignored", "field", "memorySwap.swapBehavior", "why", "LimitedSwap needs cgroup v2")
 	}
 	for _, c := range listReservedCgroups(s, k.node.reserved) {
 		if !slices.Contains(s.EnforceNodeAllocatable, c.key) {
@@ -82,10 +82,10 @@ func (k *Kubelet) enforceReservations(ctx context.Context) error {
 	r := k.evictions
 	r.sparesPods = k.allPodsMemory() > 0 && len(k.cgroups.Pods()) > 0 && !k.cgroups.HasMemoryLimit(k.allPodsCgroup(), k.node.machine.memory)
 	if r.sparesPods {
-		k.log.InfoContext(ctx, "pods from before get a common limit of memory once they fit into what is allocatable")
+		k.log.InfoContext(ctx, "existing pods get a shared memory limit once they fit into allocatable memory")
 	}
 	if err := r.limitAllPods(); err != nil { // cgroup v1 refuses while it cannot reclaim enough
-		k.log.WarnContext(ctx, "pods not limited yet", "err", err)
+		k.log.WarnContext(ctx, "cannot apply the limits for all pods yet", "err", err)
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ func (k *Kubelet) followClock(ctx context.Context) {
 		}
 		now := time.Now()
 		if hasJumped(now.Round(0).Sub(last.Round(0)), now.Sub(last)) { // Round takes the timers' reading away
-			k.log.InfoContext(ctx, "the clock was set, or the machine was suspended: tokens are renewed")
+			k.log.InfoContext(ctx, "the clock was changed or the machine was suspended, renewing tokens")
 			k.workers.refreshVolumes()
 		}
 		last = now

@@ -168,7 +168,7 @@ func (k *Kubelet) releaseLeftoverDevices(ctx context.Context, held map[types.UID
 			continue
 		}
 		if err := k.devices.releaseDevices(ctx, uid); err != nil && ctx.Err() == nil {
-			k.log.WarnContext(ctx, "devices of an orphaned pod not released", "uid", string(uid), "err", err)
+			k.log.WarnContext(ctx, "cannot release the devices of an orphaned pod", "uid", string(uid), "err", err)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func (r *evictionManager) enforceDiskLimits(ctx context.Context) {
 		began := time.Now()
 		for _, w := range r.workersWithDiskLimit() {
 			if err := r.enforceDiskLimit(ctx, w); err != nil && ctx.Err() == nil {
-				r.k.log.DebugContext(ctx, "disk usage of a pod not measured", "pod", w.podName(), "err", err)
+				r.k.log.DebugContext(ctx, "cannot measure a pod's disk usage", "pod", w.podName(), "err", err)
 			}
 		}
 		t := time.NewTimer(max(diskLimitsPeriod, diskLimitsShare*time.Since(began)))

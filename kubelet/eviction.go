@@ -69,7 +69,7 @@ func (r *evictionManager) observeSignals(ctx context.Context, runtimeAnswers boo
 		r.collectImageGarbage(ctx, now)
 	}
 	if err := r.limitAllPods(); err != nil {
-		r.k.log.DebugContext(ctx, "pods not limited", "err", err)
+		r.k.log.DebugContext(ctx, "cannot apply the limits for all pods", "err", err)
 	}
 	signals := r.readSignals()
 	short := r.monitor.Observe(r.thresholds, now, signals)
@@ -183,7 +183,7 @@ func (r *evictionManager) collectImageGarbage(ctx context.Context, now time.Time
 		there[i.ID] = true
 	}
 	if err := r.k.images.Forget(now, there); err != nil {
-		r.k.log.WarnContext(ctx, "image pull records not written", "err", err)
+		r.k.log.WarnContext(ctx, "cannot write image pull records", "err", err)
 	}
 	ctx, cancelRemoval := context.WithTimeout(ctx, time.Minute)
 	defer cancelRemoval()
@@ -236,7 +236,7 @@ func (r *evictionManager) removeUnusedImages(ctx context.Context, all []pressure
 			break
 		}
 		if _, err := r.k.runtime.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: i.ID}}); err != nil {
-			r.k.log.WarnContext(ctx, "unused image not removed", "image", i.ID, "err", err)
+			r.k.log.WarnContext(ctx, "cannot remove unused image", "image", i.ID, "err", err)
 			continue
 		}
 		r.k.log.InfoContext(ctx, "unused image removed to free disk space", "image", i.ID, "bytes", i.Bytes)

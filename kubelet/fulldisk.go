@@ -33,7 +33,7 @@ func (r *evictionManager) keepSpareSpace(ctx context.Context, disk pressure.Samp
 		_ = f.Close() // nothing was written
 	}
 	if err != nil {
-		r.k.log.DebugContext(ctx, "no disk space is kept for evictions", "err", err)
+		r.k.log.DebugContext(ctx, "cannot reserve disk space for evictions", "err", err)
 	}
 }
 
@@ -49,7 +49,7 @@ func (r *evictionManager) makeRoomForEviction(ctx context.Context, w *podWorker,
 		err = os.RemoveAll(filepath.Join(r.k.cfg.RootDir, spareFile))
 	}
 	if err != nil {
-		r.k.log.WarnContext(ctx, "no room made on the full disk", "pod", w.podName(), "err", err)
+		r.k.log.WarnContext(ctx, "cannot free space on the full disk", "pod", w.podName(), "err", err)
 	}
 }
 

@@ -25,7 +25,7 @@ const (
 // an eviction this does not fail the pods: the next kubelet starts them again. This one does not.
 func (k *Kubelet) HaltPods(ctx context.Context) {
 	k.log.InfoContext(ctx, "the machine is shutting down, stopping its pods")
-	k.setShuttingDown(true, "The machine is shutting down and stops its pods")
+	k.setShuttingDown(true, "The machine is shutting down and stopping its pods")
 	stages := shutdown.HaltStages()
 	for i, stage := range stages {
 		k.haltedStages.Store(max(k.haltedStages.Load(), int32(i+1)))

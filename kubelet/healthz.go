@@ -22,6 +22,6 @@ func (k *Kubelet) serveHealthz(ctx context.Context) {
 	s := &http.Server{Addr: net.JoinHostPort(k.cfg.Settings.HealthzBindAddress, strconv.Itoa(int(port))), Handler: mux, ReadTimeout: 10 * time.Second}
 	defer context.AfterFunc(ctx, func() { _ = s.Close() })() // its clients see it
 	if err := s.ListenAndServe(); ctx.Err() == nil {
-		k.log.WarnContext(ctx, "healthzPort is not served", "err", err)
+		k.log.WarnContext(ctx, "cannot serve healthzPort", "err", err)
 	}
 }

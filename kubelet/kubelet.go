@@ -251,7 +251,7 @@ func (k *Kubelet) prepareNode(ctx context.Context) error {
 		mode os.FileMode
 	}{{k.cfg.RootDir, 0o750}, {k.cfg.podsDir(), 0o750}, {k.cfg.LogDir, 0o755}} {
 		if err := atomicfile.MkdirAll(d.path, d.mode); err != nil {
-			return fmt.Errorf("make directory: %w", err)
+			return fmt.Errorf("create directory: %w", err)
 		}
 	}
 	for _, dir := range []string{k.cfg.RootDir, k.cfg.podsDir()} { // MkdirAll leaves existing ones as they are
@@ -275,16 +275,16 @@ func (k *Kubelet) prepareNode(ctx context.Context) error {
 		return err
 	}
 	if err := k.users.Load(pods); err != nil {
-		k.log.WarnContext(ctx, "user namespace of a pod not read", "err", err)
+		k.log.WarnContext(ctx, "cannot read a pod's user namespace", "err", err)
 	}
 	if err := k.devices.loadRecords(); err != nil {
-		k.log.ErrorContext(ctx, "records of devices not read, no pod gets any", "err", err)
+		k.log.ErrorContext(ctx, "cannot read device records, no pod will get devices", "err", err)
 	}
 	if err := k.images.Load(); err != nil {
-		k.log.WarnContext(ctx, "image pull records not read, all images are free for every pod", "err", err)
+		k.log.WarnContext(ctx, "cannot read image pull records, every pod may use all images", "err", err)
 	}
 	if err := k.pinned.Load(); err != nil {
-		k.log.WarnContext(ctx, "pods lose the cpus or memory that they had of their own", "err", err)
+		k.log.WarnContext(ctx, "pods lose their exclusive CPUs or memory", "err", err)
 	}
 	if err := k.ensureQOSCgroups(nil); err != nil {
 		return err

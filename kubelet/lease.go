@@ -34,7 +34,7 @@ func (n *nodeSyncer) renewLease(ctx context.Context) error {
 			Spec: coordinationv1.LeaseSpec{HolderIdentity: &node.Name, LeaseDurationSeconds: new(int32(leaseSeconds)), RenewTime: &now},
 		}
 		if _, err := leases.Create(ctx, lease, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
-			return fmt.Errorf("make node lease: %w", err)
+			return fmt.Errorf("create node lease: %w", err)
 		}
 		return nil
 	case err != nil:

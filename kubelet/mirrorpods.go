@@ -83,7 +83,7 @@ func (m *mirrorPods) run(ctx context.Context) {
 			pause.Reset()
 		} else {
 			if pause.Current() == mirrorRetryWarn && ctx.Err() == nil {
-				m.k.log.WarnContext(ctx, "the API does not show a static pod as it is", "err", err)
+				m.k.log.WarnContext(ctx, "a static pod's mirror pod is out of date", "err", err)
 			}
 			retry = time.After(pause.Next())
 		}

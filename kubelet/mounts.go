@@ -37,7 +37,7 @@ func (w *podWorker) ensureVolumes(ctx context.Context, pod *corev1.Pod) (map[str
 	w.staleVolumes = stale
 	w.mu.Unlock()
 	if !told && stale != "" && ctx.Err() == nil {
-		w.recordEvent(corev1.EventTypeWarning, "FailedMount", "Mounting", fmt.Sprintf("%s (the pod keeps what it has)", stale), "")
+		w.recordEvent(corev1.EventTypeWarning, "FailedMount", "Mounting", fmt.Sprintf("%s (the pod keeps the current content)", stale), "")
 	}
 	return st.Places, st.Next, err
 }

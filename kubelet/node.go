@@ -125,7 +125,7 @@ func (n *nodeSyncer) run(ctx context.Context) {
 		}
 		if err != nil && ctx.Err() == nil && !apierrors.IsConflict(err) && err.Error() != last {
 			last = err.Error()
-			n.cfg.Kit.Log.WarnContext(ctx, "node status not written", "err", err)
+			n.cfg.Kit.Log.WarnContext(ctx, "cannot write node status", "err", err)
 		}
 		t := time.NewTimer(period)
 		select {
@@ -182,7 +182,7 @@ func (n *nodeSyncer) checkRuntime(ctx context.Context) (answers bool) {
 		return false
 	}
 	if c.err != nil && ctx.Err() == nil {
-		n.cfg.Kit.Log.DebugContext(ctx, "container runtime not checked", "err", c.err)
+		n.cfg.Kit.Log.DebugContext(ctx, "cannot check the container runtime", "err", c.err)
 	}
 	n.mu.Lock()
 	n.state.recordRuntimeCheck(c.health, c.err, c.at)

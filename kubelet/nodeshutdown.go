@@ -38,7 +38,7 @@ func (k *Kubelet) delayShutdowns(ctx context.Context) {
 	warn := func(err error) {
 		if ctx.Err() == nil && err.Error() != told {
 			told = err.Error()
-			k.log.WarnContext(ctx, "a shutdown of the machine will not wait for its pods as configured", "err", err)
+			k.log.WarnContext(ctx, "a machine shutdown will not wait for pods as configured", "err", err)
 			k.evictions.recordNodeEvent(nodestatus.Event{Type: corev1.EventTypeWarning, Reason: "ShutdownNotDelayed", Message: told})
 		}
 	}
@@ -68,7 +68,7 @@ func (k *Kubelet) setShuttingDown(begins bool, message string) {
 // endPodsForShutdown ends the pods stage by stage. A stage is over when its pods have
 // stopped, or its time has run out.
 func (k *Kubelet) endPodsForShutdown(ctx context.Context, stages shutdown.Stages) {
-	k.log.InfoContext(ctx, "the machine shuts down, its pods are ended", "within", stages.Total())
+	k.log.InfoContext(ctx, "the machine is shutting down, terminating its pods", "within", stages.Total())
 	k.setShuttingDown(true, "Shutdown manager detected shutdown event")
 	workers := slices.DeleteFunc(k.workers.listWorkers(), func(w *podWorker) bool {
 		pod, admitted := w.allocatedPod()

@@ -124,7 +124,7 @@ func (k *Kubelet) followSharedCPUs(ctx context.Context) {
 		var retry <-chan time.Time
 		var err error
 		if applied, err = k.moveToSharedCPUs(ctx, applied); err != nil && ctx.Err() == nil {
-			k.log.WarnContext(ctx, "containers not moved to the shared cpus", "err", err)
+			k.log.WarnContext(ctx, "cannot move containers to the shared CPUs", "err", err)
 			retry = time.After(sharedCPUsRetry)
 		}
 		select {

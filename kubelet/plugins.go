@@ -52,7 +52,7 @@ func (k *Kubelet) keepServing(ctx context.Context, name string, serve func() err
 	pause := backoff.New(socketRetry, socketRetryMax)
 	for {
 		if err := serve(); err != nil && pause.Current() == socketRetry {
-			k.log.ErrorContext(ctx, "socket not served", "name", name, "err", err)
+			k.log.ErrorContext(ctx, "cannot serve socket", "name", name, "err", err)
 		}
 		if pause.Wait(ctx) != nil {
 			return

@@ -105,7 +105,7 @@ func (p *podWorkers) superviseWorker(ctx context.Context, w *podWorker) {
 func (p *podWorkers) runWorker(ctx context.Context, w *podWorker) (panicked bool) {
 	defer func() {
 		if r := recover(); r != nil {
-			p.k.log.ErrorContext(ctx, "pod worker panicked, it is restarted after a pause",
+			p.k.log.ErrorContext(ctx, "pod worker panicked, restarting it after a pause",
 				"pod", w.podName(), "panic", r, "stack", string(debug.Stack()))
 			panicked = true
 		}

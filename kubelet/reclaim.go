@@ -59,12 +59,12 @@ func (r *evictionManager) reclaimResources(ctx context.Context, short []pressure
 	workers := map[types.UID]*podWorker{}
 	usages, measuredAt, err := r.measurePods(ctx, s, workers)
 	if err != nil {
-		r.k.log.WarnContext(ctx, "pod usage not read, no pod is evicted", "err", err)
+		r.k.log.WarnContext(ctx, "cannot read pod usage, evicting no pod", "err", err)
 		return
 	}
 	u := pressure.PodToEvict(signal.Resource(), usages)
 	if u == nil {
-		r.k.log.DebugContext(ctx, "resource runs short, but there is no pod to evict", "resource", string(signal.Resource()), "available", s.Sample.Available)
+		r.k.log.DebugContext(ctx, "a resource is running low, but there is no pod to evict", "resource", string(signal.Resource()), "available", s.Sample.Available)
 		return
 	}
 	if !r.isStillShort(s) || mayBeInnocent(s, u, measuredAt) {

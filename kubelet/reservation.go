@@ -39,7 +39,7 @@ func newReservation(cfg *configfile.Settings, thresholds []pressure.Threshold, m
 		return r, err
 	}
 	if r.cpus, err = cpuset.Parse(cfg.ReservedSystemCPUs); err != nil {
-		return r, fmt.Errorf("reservedSystemCPUs: %q is no list like 0-1,4", cfg.ReservedSystemCPUs)
+		return r, fmt.Errorf("reservedSystemCPUs: %q is not a list like 0-1,4", cfg.ReservedSystemCPUs)
 	}
 	if !r.cpus.IsEmpty() {
 		delete(r.kube, corev1.ResourceCPU)
@@ -82,7 +82,7 @@ func parseReserved(setting string, amounts map[string]string) (corev1.ResourceLi
 		}
 		q, err := resource.ParseQuantity(amount)
 		if err != nil || q.Sign() < 0 {
-			return nil, fmt.Errorf("%s: %s: %q is no amount", setting, name, amount)
+			return nil, fmt.Errorf("%s: %s: %q is not a quantity", setting, name, amount)
 		}
 		out[corev1.ResourceName(name)] = q
 	}

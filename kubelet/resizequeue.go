@@ -55,7 +55,7 @@ func (k *Kubelet) checkResize(w *podWorker, before, pod *corev1.Pod) *lifecycle.
 		r := other.deferredResize()
 		if other != w && r.Pod != nil && r.Precedes(own) && admission.CheckResize(r.Pod, k.admissionNodeFor(other)) == nil {
 			other.requestSync() // its turn ends with retryDeferredResizes
-			return &lifecycle.Rejection{Reason: corev1.PodReasonDeferred, Message: "The resize of another pod comes first"}
+			return &lifecycle.Rejection{Reason: corev1.PodReasonDeferred, Message: "Waiting for the resize of another pod"}
 		}
 	}
 	return nil

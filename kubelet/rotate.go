@@ -37,11 +37,11 @@ func (k *Kubelet) rotateLogs(ctx context.Context) {
 		}
 		for path, id := range k.runningContainerLogs() {
 			if err := limits.rotateIfLarge(ctx, k.runtime, path, id); err != nil {
-				k.log.WarnContext(ctx, "container log not rotated", "path", path, "err", err)
+				k.log.WarnContext(ctx, "cannot rotate container log", "path", path, "err", err)
 			}
 		}
 		if err := removeDeadLinks(k.cfg.LogLinksDir); err != nil {
-			k.log.WarnContext(ctx, "links to old logs not removed", "err", err)
+			k.log.WarnContext(ctx, "cannot remove links to old logs", "err", err)
 		}
 	}
 }
@@ -59,7 +59,7 @@ func (l logLimits) rotateIfLarge(ctx context.Context, r *cri.Client, path, id st
 		}
 		return nil
 	case err != nil:
-		return fmt.Errorf("look at log: %w", err)
+		return fmt.Errorf("stat log: %w", err)
 	case info.Size() < l.bytes:
 		return nil
 	}

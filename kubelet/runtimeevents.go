@@ -155,7 +155,7 @@ func (k *Kubelet) listRuntime(ctx context.Context) (map[types.UID]*cri.RuntimePo
 func (k *Kubelet) endOrphans(ctx context.Context, held map[types.UID]*cri.RuntimePod) {
 	for uid, h := range held {
 		if !k.workers.hasWorker(uid) {
-			k.log.InfoContext(ctx, "terminating a pod that the API does not have", "pod", h.Namespace+"/"+h.Name, "uid", string(uid))
+			k.log.InfoContext(ctx, "terminating a pod that is not in the API", "pod", h.Namespace+"/"+h.Name, "uid", string(uid))
 			k.workers.adoptOrphan(h)
 		}
 	}
@@ -165,14 +165,14 @@ func (k *Kubelet) endOrphans(ctx context.Context, held map[types.UID]*cri.Runtim
 func (k *Kubelet) removeLeftovers(ctx context.Context, held map[types.UID]*cri.RuntimePod) {
 	dirs, err := k.volumes.Pods()
 	if err != nil {
-		k.log.WarnContext(ctx, "pod directories not read", "err", err)
+		k.log.WarnContext(ctx, "cannot read pod directories", "err", err)
 	}
 	for _, uid := range dirs {
 		if k.workers.hasWorker(uid) || held[uid] != nil {
 			continue
 		}
 		if err := k.removePodDir(ctx, uid); err != nil {
-			k.log.WarnContext(ctx, "orphaned pod directory not removed", "uid", string(uid), "err", err)
+			k.log.WarnContext(ctx, "cannot remove orphaned pod directory", "uid", string(uid), "err", err)
 		}
 	}
 	for uid, path := range k.cgroups.Pods() {
@@ -180,7 +180,7 @@ func (k *Kubelet) removeLeftovers(ctx context.Context, held map[types.UID]*cri.R
 			continue
 		}
 		if err := k.removeCgroup(ctx, path); err != nil {
-			k.log.WarnContext(ctx, "orphaned pod cgroup not removed", "path", path, "err", err)
+			k.log.WarnContext(ctx, "cannot remove orphaned pod cgroup", "path", path, "err", err)
 		}
 	}
 }

@@ -95,5 +95,5 @@ func (k *Kubelet) ServeMetrics(w http.ResponseWriter, r *http.Request) {
 		mux.ServeHTTP(w, r)
 		return
 	}
-	http.Error(w, "the kubelet does not run", http.StatusServiceUnavailable)
+	http.Error(w, "the kubelet is not running", http.StatusServiceUnavailable)
 }

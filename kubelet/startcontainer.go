@@ -174,7 +174,7 @@ func (w *podWorker) makeContainerConfig(ctx context.Context, pod *corev1.Pod, c 
 		return nil, err
 	}
 	if err := os.MkdirAll(filepath.Join(n.PodLogDir(pod), c.Name), 0o755); err != nil {
-		return nil, fmt.Errorf("make log directory: %w", err)
+		return nil, fmt.Errorf("create log directory: %w", err)
 	}
 	if err := w.removeOldLogs(ctx, pod, c.Name, a.Attempt); err != nil {
 		return nil, err
@@ -274,13 +274,13 @@ func (w *podWorker) makeKubeletMounts(pod *corev1.Pod, c *corev1.Container, atte
 	if c.TerminationMessagePath != "" && !hasMountAt(c, c.TerminationMessagePath) {
 		path := filepath.Join(w.terminationMessageDir(pod, c.Name), messagePrefix+strconv.Itoa(attempt))
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			return nil, fmt.Errorf("make message directory: %w", err)
+			return nil, fmt.Errorf("create message directory: %w", err)
 		}
 		if err := os.WriteFile(path, nil, 0o666); err != nil {
-			return nil, fmt.Errorf("make message file: %w", err)
+			return nil, fmt.Errorf("create message file: %w", err)
 		}
 		if err := os.Chmod(path, 0o666); err != nil { // WriteFile applies the umask
-			return nil, fmt.Errorf("make message file: %w", err)
+			return nil, fmt.Errorf("create message file: %w", err)
 		}
 		out = append(out, &runtimeapi.Mount{ContainerPath: c.TerminationMessagePath, HostPath: path, SelinuxRelabel: true})
 	}
@@ -299,7 +299,7 @@ func (w *podWorker) terminationMessageDir(pod *corev1.Pod, container string) str
 // writeFile writes a file and makes its directory.
 func writeFile(path string, data []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return fmt.Errorf("make directory: %w", err)
+		return fmt.Errorf("create directory: %w", err)
 	}
 	if err := os.WriteFile(path, data, 0o644); err != nil {
 		return fmt.Errorf("write %s: %w", filepath.Base(path), err)

@@ -69,7 +69,7 @@ func (s *staticPods) start(ctx context.Context, wg *sync.WaitGroup, synced []cac
 		})
 	}
 	if err := s.loadState(); err != nil {
-		s.k.log.WarnContext(ctx, "record of static pods not read", "err", err)
+		s.k.log.WarnContext(ctx, "cannot read the record of static pods", "err", err)
 	}
 	if s.source.Path == "" && s.source.URL == "" && len(s.state.Started) == 0 {
 		return
@@ -217,7 +217,7 @@ func (s *staticPods) reportErrors(ctx context.Context, errs []error) {
 	now := map[string]bool{}
 	for _, err := range errs {
 		if now[err.Error()] = true; !s.told[err.Error()] && ctx.Err() == nil {
-			s.k.log.WarnContext(ctx, "manifest of a static pod not used", "err", err)
+			s.k.log.WarnContext(ctx, "ignoring a static pod manifest", "err", err)
 			s.k.evictions.recordNodeEvent(nodestatus.Event{Type: corev1.EventTypeWarning, Reason: "InvalidStaticPod", Message: err.Error()[:min(len(err.Error()), 1024)]})
 		}
 	}

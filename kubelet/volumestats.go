@@ -90,7 +90,7 @@ func (m *volumeMeter) measurePodVolumes(ctx context.Context, pod *corev1.Pod, f 
 	places := m.k.volumes.Places(pod.UID)
 	reported, err := m.k.csi.Usage(ctx, pod.UID)
 	if err != nil {
-		m.k.log.DebugContext(ctx, "figures of a volume not read", "pod", pod.Namespace+"/"+pod.Name, "err", err)
+		m.k.log.DebugContext(ctx, "cannot read a volume's metrics", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}
 	var all []stats.VolumeStats
 	for i := range pod.Spec.Volumes {
@@ -165,7 +165,7 @@ func (k *Kubelet) watchVolumeHealth(ctx context.Context) {
 			}
 			problems, err := k.csi.Problems(ctx, w.uid)
 			if err != nil && ctx.Err() == nil {
-				k.log.DebugContext(ctx, "health of a volume not read", "pod", w.podName(), "err", err)
+				k.log.DebugContext(ctx, "cannot read a volume's health", "pod", w.podName(), "err", err)
 			}
 			now[w.uid] = problems
 			for name, problem := range problems {

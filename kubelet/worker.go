@@ -245,7 +245,7 @@ func (w *podWorker) syncPod(ctx context.Context) (next time.Time, done bool) {
 	cancel()
 	if err != nil {
 		if ctx.Err() == nil {
-			w.k.log.DebugContext(ctx, "runtime not read", "pod", w.podName(), "err", err)
+			w.k.log.DebugContext(ctx, "cannot read the runtime's state", "pod", w.podName(), "err", err)
 		}
 		if w.k.node.wasRuntimeHealthy() {
 			w.stopWaitingForHostPorts()

@@ -25,11 +25,11 @@ func TestReasonIsTheErrorAndNotItsHint(t *testing.T) {
 
 func TestStepsAreShownAndTheErrorIsLeftToTheCaller(t *testing.T) {
 	var out strings.Builder
-	said := "ending the pods of p3\nskein: no quorum\nhint: start p1\n"
+	said := "evicting the pods of p3\nskein: no quorum\nhint: start p1\n"
 	if n, err := (stepWriter{&out}).Write([]byte(said)); n != len(said) || err != nil {
 		t.Errorf("wrote %d, %v", n, err)
 	}
-	if out.String() != "ending the pods of p3\n" {
+	if out.String() != "evicting the pods of p3\n" {
 		t.Errorf("got %q", out.String())
 	}
 }

@@ -128,7 +128,7 @@ func verifyPin(s tls.ConnectionState, caHash string, now time.Time) error {
 // administrator has approved.
 func VerifyAPIServer(s tls.ConnectionState) error {
 	if name := s.PeerCertificates[0].Subject.CommonName; name != peerid.APIServer {
-		return fmt.Errorf("it is %q and no API server", name)
+		return fmt.Errorf("it is %q, not an API server", name)
 	}
 	return nil
 }

@@ -203,7 +203,7 @@ func TestManifests(t *testing.T) {
 		}
 		p.write(t, "twice.yaml", configMap("good", "a")+"---\n"+configMap("good", "b"))
 		p.write(t, "typo.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: typo}, date: {}}")
-		said := p.waitForReport(t, "broken.yaml: document 1", "number.yaml: Secret s", "others than root may write", "also defined in", "typo.yaml",
+		said := p.waitForReport(t, "broken.yaml: document 1", "number.yaml: Secret s", "is writable by users other than root", "also defined in", "typo.yaml",
 			"glued.yaml: line 4 repeats", "indented.yaml: near line 2")
 		if strings.Contains(said, "\n") || len(manifests.CheckFiles(p.dir)) != 4 {
 			t.Errorf("want one line, and four files that need no API to be refused: %s; %v", said, manifests.CheckFiles(p.dir))

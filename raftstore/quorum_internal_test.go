@@ -60,12 +60,12 @@ func TestUsersLearnWhichPeersKeepThemWaiting(t *testing.T) {
 	}{
 		{
 			"two voters are away", nil,
-			"no quorum: peer-b and peer-c do not answer (2 of 3 voters must)", true,
+			"no quorum: peer-b and peer-c do not answer (2 of 3 voters are needed)", true,
 		},
 		{
 			"one is away and one has a full disk",
 			map[member.ServerID]Condition{"c": {Full: true}},
-			"no quorum: peer-b does not answer, and the disk of peer-c is full (2 of 3 voters must)", true,
+			"no quorum: peer-b does not answer, and the disk of peer-c is full (2 of 3 voters are needed)", true,
 		},
 		{
 			"a majority answers and will elect a leader",

@@ -21,7 +21,7 @@ import (
 // ErrLost says that a server does not find on its disk what others rely on: its
 // votes, or entries that it has acknowledged. It must never vote again under its
 // id; it may come back as a new server ([Create]).
-var ErrLost = errors.New("the server's data are lost")
+var ErrLost = errors.New("the server's data is lost")
 
 // ErrOtherVersion says that the data are in a form that only another version of
 // this program reads. They are whole: it is never an ErrLost.

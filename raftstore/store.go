@@ -237,7 +237,7 @@ func (s *Store) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 	case <-s.givenUp:
-		err = fmt.Errorf("they differ from the mesh's: %w", ErrLost)
+		err = fmt.Errorf("it differs from the cluster's: %w", ErrLost)
 	case err = <-failed:
 	}
 	if terr := s.handOverLeadership(ctx); terr != nil {

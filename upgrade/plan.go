@@ -171,7 +171,7 @@ func (s Step) checkBuild(b Build) *Refusal {
 	case st.Unguarded:
 		return &Refusal{s.Peer, "its guard is not running, so nothing can restart it", "run `skein stop`, then `skein start --detach` on that machine"}
 	case st.Trying:
-		return &Refusal{s.Peer, "it is just trying another program", "wait a minute and try again"}
+		return &Refusal{s.Peer, "it is already trying another binary", "wait a minute and try again"}
 	case st.Package != "":
 		return &Refusal{
 			s.Peer, fmt.Sprintf("its binary %s belongs to the package %s", st.Path, st.Package),

@@ -18,7 +18,7 @@ func TestAnUpgradeNeedsAWitnessThatVotes(t *testing.T) {
 		{status.Peer{Raft: "voter", Answers: true}, ""},
 		{status.Peer{Raft: "non-voter"}, ""},
 		{status.Peer{Raft: "voter"}, "does not answer"},
-		{status.Peer{Raft: "voter", Answers: true, Unreached: []string{"b"}}, "does not reach b"},
+		{status.Peer{Raft: "voter", Answers: true, Unreached: []string{"b"}}, "cannot reach b"},
 	} {
 		row.witness.Name, row.witness.Witness = "pi", true
 		m := &status.Mesh{Answered: "a", Quorum: true, Peers: []status.Peer{{Name: "a"}}, Witnesses: []status.Peer{row.witness}}

@@ -46,11 +46,11 @@ func ParseWeights(text string) (Weights, error) {
 		}
 		switch {
 		case len(validation.IsDNS1123Label(name)) > 0:
-			return nil, fmt.Errorf(`%q is no name of a cluster: must be like "east=2,west=1"`, name)
+			return nil, fmt.Errorf(`%q is not a cluster name: must be like "east=2,west=1"`, name)
 		case err != nil || weight < 1 || weight > maxWeight:
 			return nil, fmt.Errorf("the weight of %s must be between 1 and %d, inclusive", name, maxWeight)
 		case all[name] != 0:
-			return nil, fmt.Errorf("%s is named twice", name)
+			return nil, fmt.Errorf("%s is listed twice", name)
 		}
 		all[name] = int32(weight)
 	}

@@ -18,8 +18,8 @@ func TestReplicasAreDividedByWeightAndNoneIsLost(t *testing.T) {
 		{"a=1,b=1000", 1, "map[a:0 b:1]"},
 		{"a=1000,b=1000", 1<<31 - 1, "map[a:1073741824 b:1073741823]"},
 		{"a=0", 1, "the weight of a must be between 1 and 1000, inclusive"},
-		{"a,a", 1, "a is named twice"},
-		{"", 1, `"" is no name of a cluster: must be like "east=2,west=1"`},
+		{"a,a", 1, "a is listed twice"},
+		{"", 1, `"" is not a cluster name: must be like "east=2,west=1"`},
 	} {
 		weights, err := clusterset.ParseWeights(row.text)
 		got := fmt.Sprint(err)

@@ -26,7 +26,7 @@ func WatchLoss(ctx context.Context, log *slog.Logger, watch func(ctx context.Con
 		if ctx.Err() != nil {
 			return
 		}
-		log.WarnContext(ctx, "watching the kernel failed, beginning anew", "err", err, "retryAfter", watchAgain)
+		log.WarnContext(ctx, "kernel watch failed, restarting it", "err", err, "retryAfter", watchAgain)
 		if sleep.For(ctx, watchAgain) != nil {
 			return
 		}

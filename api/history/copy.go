@@ -49,7 +49,7 @@ func (m *Mesh) Copy(ctx context.Context, path string, sink Sink) {
 				continue
 			}
 			if failing[sources[i]] = true; !before[sources[i]] {
-				m.Log.WarnContext(ctx, "the copy of a machine's history falls behind", "peer", sources[i], "path", path, "err", err)
+				m.Log.WarnContext(ctx, "replication of a machine's history is falling behind", "peer", sources[i], "path", path, "err", err)
 			}
 		}
 	}
@@ -81,7 +81,7 @@ func (m *Mesh) fetchCopy(ctx context.Context, source member.Name, path string, s
 				return err
 			}
 			if len(answer) > MaxAnswer {
-				return errors.New("its answer is too large")
+				return errors.New("the response is too large")
 			}
 			more, err = sink.Receive(source, answer)
 			return err

@@ -56,7 +56,7 @@ type Dir struct {
 // cut off have left.
 func OpenDir(path string, limits Limits) (*Dir, error) {
 	if err := atomicfile.MkdirAll(path, 0o700); err != nil {
-		return nil, fmt.Errorf("make the directory of history: %w", err)
+		return nil, fmt.Errorf("create the history directory: %w", err)
 	}
 	var disk syscall.Statfs_t
 	if syscall.Statfs(path, &disk) == nil && disk.Blocks > 0 {
@@ -90,7 +90,7 @@ func compareBlocks(a, b Block) int {
 // On a full disk old blocks give way to it.
 func (d *Dir) Write(source member.Name, minTime, maxTime int64, data []byte) (Block, error) {
 	if name := string(source); !filepath.IsLocal(name) || filepath.Base(name) != name || name == "." {
-		return Block{}, fmt.Errorf("write history: %q is no name of a machine", source)
+		return Block{}, fmt.Errorf("write history: %q is not a machine name", source)
 	}
 	b := Block{Source: source, MinTime: minTime, MaxTime: maxTime, Size: int64(len(data))}
 	b.Path = filepath.Join(d.path, string(source), fmt.Sprintf(blockName, minTime, maxTime, rand.Uint32()))

@@ -25,7 +25,7 @@ import (
 const Path = "/history/"
 
 // ErrNotKept says that a machine keeps no history of the kind that was asked for.
-var ErrNotKept = errors.New("the machine keeps no such history")
+var ErrNotKept = errors.New("the machine does not store this history")
 
 // maxAsked is how many machines one question is put to at the same time.
 const maxAsked = 32

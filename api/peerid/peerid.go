@@ -32,7 +32,7 @@ const APIServer = "kube-apiserver"
 const WorkersGroup = "system:skein-workers"
 
 // ErrNoServerID is wrapped by the errors of ServerID.
-var ErrNoServerID = errors.New("certificate names no peer")
+var ErrNoServerID = errors.New("certificate identifies no peer")
 
 // URI is the subject alternative name of the certificate of the peer with the
 // server id: skein://peer/<id>.
@@ -49,7 +49,7 @@ func ServerID(cert *x509.Certificate) (member.ServerID, error) {
 			continue
 		}
 		if found != "" {
-			return "", fmt.Errorf("%w: it names several", ErrNoServerID)
+			return "", fmt.Errorf("%w: it lists several", ErrNoServerID)
 		}
 		found = member.ServerID(u.Path[1:])
 	}

@@ -32,7 +32,7 @@ func Parse(text string) (resource.Quantity, error) {
 func CheckText(text string) error {
 	text = strings.TrimSpace(text)
 	if len(text) > maxLength {
-		return fmt.Errorf("quantity %.20q...: it may have %d characters at most", text, maxLength)
+		return fmt.Errorf("quantity %.20q...: must be at most %d characters", text, maxLength)
 	}
 	if at := strings.IndexAny(text, "eE"); at >= 0 {
 		if exponent, err := strconv.ParseInt(text[at+1:], 10, 64); err == nil && (exponent > maxExponent || exponent < -maxExponent) {

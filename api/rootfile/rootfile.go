@@ -50,7 +50,7 @@ func checkOwner(path string, above bool) error {
 	}
 	open := info.Mode().Perm()&0o022 != 0 && (!above || info.Mode()&os.ModeSticky == 0)
 	if owner, ok := info.Sys().(*syscall.Stat_t); !ok || owner.Uid != 0 && int(owner.Uid) != os.Geteuid() || open {
-		return fmt.Errorf("others than root may write %s: `chown root` and `chmod go-w` it", path)
+		return fmt.Errorf("%s is writable by users other than root: run `chown root` and `chmod go-w` on it", path)
 	}
 	return nil
 }

@@ -69,19 +69,19 @@ func (s *Status) UnderWay() bool { return s.Step != "" && s.Step != Done }
 func (s *Status) String() string {
 	switch s.Step {
 	case "":
-		return "the authorities are those that the mesh was made with"
+		return "the cluster still uses its original CAs"
 	case Trust:
-		return "the peers take over new keys"
+		return "the peers are fetching the new keys"
 	case Sign:
 		if s.Theft {
-			return "the peers take new certificates"
+			return "the peers are switching to new certificates"
 		}
-		return fmt.Sprintf("new authorities sign; the old ones are trusted until %s, or until `skein ca rotate --finish`", s.Until.Format(time.DateOnly))
+		return fmt.Sprintf("the new CAs are signing; the old ones are trusted until %s, or until `skein ca rotate --finish`", s.Until.Format(time.DateOnly))
 	case Serve:
-		return "the old authorities are being given up"
+		return "the old CAs are being retired"
 	}
 	if s.Theft {
-		return fmt.Sprintf("all keys were made new at %s, after a theft", s.Since.Format(time.RFC3339))
+		return fmt.Sprintf("all keys were replaced at %s, after a compromise", s.Since.Format(time.RFC3339))
 	}
-	return fmt.Sprintf("the last rotation ended at %s", s.Since.Format(time.RFC3339))
+	return fmt.Sprintf("the last rotation finished at %s", s.Since.Format(time.RFC3339))
 }

@@ -41,7 +41,7 @@ func ParseSANs(value string) (SANs, error) {
 		}
 	}
 	if len(all) == 0 { // an empty shell variable must not clear the list
-		return nil, errors.New("want DNS names and IP addresses with commas between them, or none")
+		return nil, errors.New("want a comma-separated list of DNS names and IP addresses, or none")
 	}
 	return all, nil
 }
@@ -75,11 +75,11 @@ func checkDNSName(name string) error {
 	labels := strings.Split(rest, ".")
 	switch {
 	case name == None:
-		return errors.New("none must stand alone")
+		return errors.New("none cannot be combined with other entries")
 	case strings.Contains(rest, "*") || isWildcard && len(labels) < 2:
-		return fmt.Errorf("%s is no valid wildcard: want one like *.example.com", name)
+		return fmt.Errorf("%s is not a valid wildcard: want one like *.example.com", name)
 	case strings.ContainsFunc(name, func(r rune) bool { return r > unicode.MaxASCII }):
-		return fmt.Errorf("%s is not ASCII: give its Punycode form, which has xn-- in it", name)
+		return fmt.Errorf("%s is not ASCII: use its Punycode form (xn--...)", name)
 	case len(name) > validation.DNS1123SubdomainMaxLength,
 		slices.ContainsFunc(labels, func(l string) bool { return len(validation.IsDNS1123Label(l)) > 0 }),
 		strings.Trim(labels[len(labels)-1], "0123456789") == "": // a mistyped address

@@ -68,19 +68,19 @@ type definition struct {
 func listDefinitions() []definition {
 	return []definition{{
 		// Beyond twenty the store's leader spends a tenth of a core on them: docs/reference/guarantees.md.
-		Setting{Name: FullPeers, Default: "20", Meaning: "from so many full peers on, machines that join become workers: 1 or more"},
+		Setting{Name: FullPeers, Default: "20", Meaning: "number of full peers at which new machines join as workers: 1 or more"},
 		isPositive,
 	}, {
-		Setting{Name: StoreQuota, Default: BySize, Meaning: "size at which the store refuses to grow: such as 2Gi, none, or auto, by the smallest full peer's memory"},
+		Setting{Name: StoreQuota, Default: BySize, Meaning: "maximum size of the store: a size such as 2Gi, none, or auto (based on the smallest full peer's memory)"},
 		func(value string) error { _, err := ParseStoreQuota(value); return err },
 	}, {
-		Setting{Name: TLSSAN, Default: None, Meaning: "further DNS names and IP addresses in the API's certificate, with commas between them, or none"},
+		Setting{Name: TLSSAN, Default: None, Meaning: "extra DNS names and IP addresses for the API's certificate, comma-separated, or none"},
 		func(value string) error { _, err := ParseSANs(value); return err },
 	}, {
-		Setting{Name: VIP, Default: None, Meaning: "address of the API for which one peer at a time answers in its network, or none"},
+		Setting{Name: VIP, Default: None, Meaning: "virtual IP address of the API, held by one peer at a time, or none"},
 		func(value string) error { _, err := ParseVIP(value); return err },
 	}, {
-		Setting{Name: Voters, Default: BySize, Meaning: "how many peers vote in the store: 1, 3, 5, or auto, by the size of the mesh"},
+		Setting{Name: Voters, Default: BySize, Meaning: "how many peers vote in the store: 1, 3, 5, or auto (based on the cluster's size)"},
 		oneOf(BySize, "1", "3", "5"),
 	}}
 }

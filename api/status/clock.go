@@ -33,7 +33,7 @@ func (m *Mesh) findClockTrouble(p *Peer) []Trouble {
 	}
 	return []Trouble{{
 		ClockWrong,
-		fmt.Sprintf("its clock is %v %s that of %s: they may refuse each other's tokens and certificates", apart.Abs().Round(time.Second), way, differing.Name),
+		fmt.Sprintf("its clock is %v %s that of %s: they may reject each other's tokens and certificates", apart.Abs().Round(time.Second), way, differing.Name),
 		"`timedatectl set-ntp true`" + p.onThisPeer(),
 	}}
 }

@@ -53,11 +53,11 @@ func (p *Peer) diagnoseWitness() {
 		p.Troubles = []Trouble{{Dead, "the witness does not answer", "start `skein witness`" + p.onThisPeer() + ", or check its output; if it is lost for good: `skein remove " + p.Name + "`"}}
 	case len(p.Unreached) > 0:
 		names := strings.Join(p.Unreached, ", ")
-		p.Troubles = []Trouble{{Silent, "the witness does not reach " + names + ", and is of no use there", "wait, or open TCP 6443 on " + names + " for " + p.Name}}
+		p.Troubles = []Trouble{{Silent, "the witness cannot reach " + names + ", so its vote does not help there", "wait, or open TCP 6443 on " + names + " for " + p.Name}}
 	case p.Disk != nil && p.Disk.Full:
-		p.Troubles = []Trouble{{DiskFull, "the disk is full: the witness cannot vote", "make room" + p.onThisPeer()}}
+		p.Troubles = []Trouble{{DiskFull, "the disk is full: the witness cannot vote", "free disk space" + p.onThisPeer()}}
 	case p.Disk != nil && p.Disk.Error != "":
-		p.Troubles = []Trouble{{DiskFails, "its disk fails: " + p.Disk.Error, "it resumes automatically once it can write"}}
+		p.Troubles = []Trouble{{DiskFails, "its disk is failing: " + p.Disk.Error, "it resumes automatically once it can write"}}
 	}
 }
 
@@ -120,7 +120,7 @@ func (p *Peer) findTroubles(quorum bool) []Trouble {
 	}
 	add(p.Disk != nil && p.Disk.Full, DiskFull, "the disk is full: it cannot write to the store", p.makeRoom())
 	if d := p.Disk; d != nil {
-		add(d.Error != "", DiskFails, "its disk fails: "+d.Error, "`dmesg`"+p.onThisPeer()+" shows details; it resumes automatically once it can write")
+		add(d.Error != "", DiskFails, "its disk is failing: "+d.Error, "`dmesg`"+p.onThisPeer()+" shows details; it resumes automatically once it can write")
 	}
 	add(p.Frozen != "", OldProgram, "its binary is too old for the cluster's data: "+p.Frozen, "install the version that the other peers run, then `skein stop` and `skein start --detach`")
 	add(p.Diverged, DataDiffer, "its data differs from the cluster's: it discards its copy and fetches a new one", "")
@@ -128,7 +128,7 @@ func (p *Peer) findTroubles(quorum bool) []Trouble {
 	for _, c := range p.Conditions {
 		out = append(out, p.conditionTrouble(c)...)
 	}
-	add(p.Cordoned, Cordoned, "it is cordoned: it takes no new pods", "`skein uncordon "+p.Name+"`")
+	add(p.Cordoned, Cordoned, "it is cordoned: it accepts no new pods", "`skein uncordon "+p.Name+"`")
 	return out
 }
 
@@ -151,7 +151,7 @@ func (p *Peer) explainAbsence(quorum bool) Trouble {
 	if d := p.Daemon; d != nil {
 		switch d.State {
 		case "off":
-			return Trouble{Stopped, "it does not run", start}
+			return Trouble{Stopped, "it is not running", start}
 		case "running":
 			return Trouble{DaemonHangs, "its daemon runs, but does not answer", "it is restarted automatically if it hangs; " + p.readLog()}
 		}
@@ -161,7 +161,7 @@ func (p *Peer) explainAbsence(quorum bool) Trouble {
 	case member.Dead:
 		message := "its machine does not answer"
 		if !p.FencedAt.IsZero() {
-			message += "; pods that must not run twice end there by " + p.FencedAt.Format(time.TimeOnly) + " and run elsewhere then"
+			message += "; pods that must not run twice stop there by " + p.FencedAt.Format(time.TimeOnly) + " and then restart elsewhere"
 		}
 		return Trouble{Dead, message, "start it, and " + start + "; if it is lost for good: " + giveUp}
 	case member.Left:
@@ -199,9 +199,9 @@ func (p *Peer) conditionTrouble(c Condition) []Trouble {
 	case PodTrafficFails:
 		t.Remedy = p.advisePodTraffic(c.Reason)
 	case diskPressure:
-		t.Message, t.Remedy = "the disk is nearly full: it takes no pods", p.makeRoom()
+		t.Message, t.Remedy = "the disk is nearly full: it accepts no new pods", p.makeRoom()
 		if d := p.Disk; d != nil && d.SizeBytes > 0 {
-			t.Message = fmt.Sprintf("the disk is %d %% full: it takes no pods", d.Used())
+			t.Message = fmt.Sprintf("the disk is %d %% full: it accepts no new pods", d.Used())
 		}
 	case VolumeSpaceLow:
 		if c.Reason != VolumesFull {
@@ -209,11 +209,11 @@ func (p *Peer) conditionTrouble(c Condition) []Trouble {
 		}
 		t.Remedy = "delete files in the volumes, or " + p.makeRoom()
 	case memoryPressure:
-		t.Message, t.Remedy = "its memory is nearly used up: it takes no pods without requests", "`ps aux --sort -rss | head`"+p.onThisPeer()+" shows what is using it"
+		t.Message, t.Remedy = "it is low on memory: it accepts no new pods without requests", "`ps aux --sort -rss | head`"+p.onThisPeer()+" shows what is using it"
 	case pidPressure:
-		t.Message, t.Remedy = "it has nearly no process ids left: it takes no pods", "`ps -eLf`"+p.onThisPeer()+" shows what is using them"
+		t.Message, t.Remedy = "it is low on process IDs: it accepts no new pods", "`ps -eLf`"+p.onThisPeer()+" shows what is using them"
 	case networkUnavailable:
-		t.Message, t.Remedy = "pods cannot be connected: "+c.Message, p.readLog()
+		t.Message, t.Remedy = "the pod network is not ready: "+c.Message, p.readLog()
 	case PartsFailing:
 		t.Message, t.Remedy = "some components are failing: "+c.Message, p.readLog()
 	default:
@@ -237,14 +237,14 @@ func (p *Peer) onThisPeer() string {
 	return " on " + p.Name
 }
 
-func (p *Peer) readLog() string { return "`skein status --logs`" + p.onThisPeer() + " says why" }
+func (p *Peer) readLog() string { return "`skein status --logs`" + p.onThisPeer() + " shows why" }
 
 func (p *Peer) makeRoom() string {
 	dir := "/var/lib/skein"
 	if p.Log != "" {
 		dir = path.Dir(p.Log)
 	}
-	return "make room" + p.onThisPeer() + ": `du -xh --max-depth=2 " + dir + " | sort -h | tail` shows what is big"
+	return "free disk space" + p.onThisPeer() + ": `du -xh --max-depth=2 " + dir + " | sort -h | tail` shows what is big"
 }
 
 // setOutlook sets Outlook and Tolerates: what one more loss would cost.
@@ -305,7 +305,7 @@ func (m *Mesh) CheckQuorum() error {
 		steps = append(steps, "start "+strings.Join(o.Unreachable, " or ")+" ("+how+" there)")
 	}
 	if len(o.DiskFull) > 0 {
-		steps = append(steps, "make room on the disk of "+strings.Join(o.DiskFull, " or "))
+		steps = append(steps, "free space on the disk of "+strings.Join(o.DiskFull, " or "))
 	}
 	if len(o.DiskFailed) > 0 {
 		steps = append(steps, "repair the disk of "+strings.Join(o.DiskFailed, " or "))

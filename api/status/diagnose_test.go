@@ -66,13 +66,13 @@ func TestEachTroubleHasItsReasonAndRemedy(t *testing.T) {
 		},
 		"cordoned": {
 			func(p *status.Peer) { p.Cordoned = true },
-			"Ready,SchedulingDisabled", 59 * time.Minute, status.Cordoned, "takes no new pods", "`skein uncordon b`",
+			"Ready,SchedulingDisabled", 59 * time.Minute, status.Cordoned, "accepts no new pods", "`skein uncordon b`",
 		},
 		"disk pressure says how full": {
 			func(p *status.Peer) {
 				p.Conditions = append(p.Conditions, status.Condition{Type: "DiskPressure", Status: "True", Reason: "KubeletHasDiskPressure"})
 			},
-			"Ready", 59 * time.Minute, "KubeletHasDiskPressure", "the disk is 88 % full: it takes no pods", "/data",
+			"Ready", 59 * time.Minute, "KubeletHasDiskPressure", "the disk is 88 % full: it accepts no new pods", "/data",
 		},
 		"a kubelet that is silent says nothing of its memory": {
 			func(p *status.Peer) {
@@ -82,7 +82,7 @@ func TestEachTroubleHasItsReasonAndRemedy(t *testing.T) {
 		},
 		"a full disk is called a full disk": {
 			func(p *status.Peer) { p.Disk.Full = true },
-			"Ready", 59 * time.Minute, status.DiskFull, "the disk is full", "make room on b",
+			"Ready", 59 * time.Minute, status.DiskFull, "the disk is full", "free disk space on b",
 		},
 		"a part that fails": {
 			func(p *status.Peer) {
@@ -133,7 +133,7 @@ func TestEachTroubleHasItsReasonAndRemedy(t *testing.T) {
 			func(p *status.Peer) {
 				p.Here, p.Daemon = true, &status.Daemon{State: "crashing", LastWords: "port 6443 is in use"}
 			},
-			"NotReady", time.Hour, status.DaemonCrashes, "port 6443 is in use", "`skein status --logs` says why",
+			"NotReady", time.Hour, status.DaemonCrashes, "port 6443 is in use", "`skein status --logs` shows why",
 		},
 	} {
 		t.Run(rule, func(t *testing.T) {
@@ -193,7 +193,7 @@ func TestOutlookSaysWhatOneMoreLossCosts(t *testing.T) {
 		"one of three": {
 			[]status.Peer{well("a", "voter"), dead("b"), dead("c")},
 			false,
-			"nothing can be written: b and c do not answer (2 of 3 voters must)", 0, false,
+			"nothing can be written: b and c do not answer (2 of 3 voters are needed)", 0, false,
 		},
 		"a full disk on the only machine": {
 			[]status.Peer{full}, false, "nothing can be written: the disk of a is full", 0, false,
@@ -233,12 +233,12 @@ func TestWithoutQuorumTheMissingAreNamed(t *testing.T) {
 		},
 		"two of three": {
 			status.Mesh{Peers: []status.Peer{dead("a"), dead("b"), well("c", "voter")}},
-			"no quorum: a and b do not answer (2 of 3 voters must)", "start a or b (`skein start --detach` there); if they are lost for good, `skein recover` continues without them",
+			"no quorum: a and b do not answer (2 of 3 voters are needed)", "start a or b (`skein start --detach` there); if they are lost for good, `skein recover` continues without them",
 		},
 		"a full disk counts as one that is missing": {
 			status.Mesh{Peers: []status.Peer{dead("a"), well("b", "voter"), full}},
-			"no quorum: a does not answer, and the disk of c is full (2 of 3 voters must)",
-			"start a (`skein start --detach` there), or make room on the disk of c; if they are lost for good, `skein recover` continues without them",
+			"no quorum: a does not answer, and the disk of c is full (2 of 3 voters are needed)",
+			"start a (`skein start --detach` there), or free space on the disk of c; if they are lost for good, `skein recover` continues without them",
 		},
 		"all answer, and none leads": {
 			status.Mesh{Peers: []status.Peer{well("a", "voter")}}, "no quorum: the voters have not elected a leader yet", "",

@@ -23,7 +23,7 @@ func (r *Refusal) Unwrap() error { return r.error }
 func Fetch(ctx context.Context, cfg *rest.Config) (*Mesh, error) {
 	client, err := discovery.NewDiscoveryClientForConfig(cfg)
 	if err != nil {
-		return nil, fmt.Errorf("make client: %w", err)
+		return nil, fmt.Errorf("create client: %w", err)
 	}
 	return FetchBy(ctx, client.RESTClient())
 }
@@ -39,11 +39,11 @@ func FetchBy(ctx context.Context, client rest.Interface) (*Mesh, error) {
 	case apierrors.IsNotFound(err):
 		return nil, &Refusal{hint.Add(fmt.Errorf("the cluster at %s is not a Skein cluster", request.URL().Host), "select another cluster with KUBECONFIG or --kubeconfig")}
 	case apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err):
-		return nil, &Refusal{hint.Add(fmt.Errorf("ask for the cluster's status: %w", err), "run it as root on a peer, or with an administrator's kubeconfig")}
+		return nil, &Refusal{hint.Add(fmt.Errorf("get the cluster's status: %w", err), "run it as root on a peer, or with an administrator's kubeconfig")}
 	case err != nil && code != 0:
-		return nil, &Refusal{fmt.Errorf("ask for the cluster's status: %w", err)}
+		return nil, &Refusal{fmt.Errorf("get the cluster's status: %w", err)}
 	case err != nil:
-		return nil, hint.Add(fmt.Errorf("ask for the cluster's status: %w", err), "is a peer running there? `skein start` starts this machine's")
+		return nil, hint.Add(fmt.Errorf("get the cluster's status: %w", err), "check that a peer is running there; `skein start` starts the one on this machine")
 	}
 	m := &Mesh{}
 	if err := json.Unmarshal(raw, m); err != nil {

@@ -32,7 +32,7 @@ func (o *Outage) Error() string {
 		faults = append(faults, "the disk of "+joinNames(o.DiskFull)+" is full")
 	}
 	if len(o.DiskFailed) > 0 {
-		faults = append(faults, "the disk of "+joinNames(o.DiskFailed)+" fails")
+		faults = append(faults, "the disk of "+joinNames(o.DiskFailed)+" is failing")
 	}
 	disks := strings.Join(faults, ", and ")
 	switch {
@@ -50,7 +50,7 @@ func (o *Outage) Error() string {
 	if o.Voters == 1 {
 		return text + ", the only voter"
 	}
-	return text + fmt.Sprintf(" (%d of %d voters must)", o.Voters/2+1, o.Voters)
+	return text + fmt.Sprintf(" (%d of %d voters are needed)", o.Voters/2+1, o.Voters)
 }
 
 // Unwrap returns the kind.

@@ -14,7 +14,7 @@ func TestOutageNamesWhoCausesIt(t *testing.T) {
 	}{
 		"lost voters are named": {
 			store.Outage{Voters: 3, Unreachable: []string{"node1", "node3"}},
-			"no quorum: node1 and node3 do not answer (2 of 3 voters must)",
+			"no quorum: node1 and node3 do not answer (2 of 3 voters are needed)",
 		},
 		"the only voter is called so": {
 			store.Outage{Voters: 1, Unreachable: []string{"node1"}},
@@ -26,7 +26,7 @@ func TestOutageNamesWhoCausesIt(t *testing.T) {
 		},
 		"two causes are both told": {
 			store.Outage{Voters: 3, Unreachable: []string{"node1"}, DiskFull: []string{"node2"}},
-			"no quorum: node1 does not answer, and the disk of node2 is full (2 of 3 voters must)",
+			"no quorum: node1 does not answer, and the disk of node2 is full (2 of 3 voters are needed)",
 		},
 		"one that joins behind a closed port has heard of no voter": {
 			store.Outage{},

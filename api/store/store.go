@@ -171,9 +171,9 @@ type Watch interface {
 
 // The errors that callers branch on.
 var (
-	ErrCompacted  = errors.New("revision is no longer kept")
-	ErrFuture     = errors.New("revision is not reached yet")
-	ErrNoQuorum   = errors.New("no quorum: a majority of the voters is out of reach")
+	ErrCompacted  = errors.New("revision has been compacted")
+	ErrFuture     = errors.New("revision has not been reached yet")
+	ErrNoQuorum   = errors.New("no quorum: a majority of the voters is unreachable")
 	ErrUnknown    = errors.New("outcome unknown: the proposal may or may not be applied")
 	ErrTooLarge   = errors.New("value is too large")
 	ErrOverloaded = errors.New("too many proposals are waiting")

@@ -83,7 +83,7 @@ func Check(v *Autoscaler) error {
 	case s.TargetRef == nil:
 		return errors.New("spec.targetRef is required")
 	case len(s.Recommenders) > 1:
-		return errors.New("spec.recommenders: at most one may be named")
+		return errors.New("spec.recommenders: at most one is allowed")
 	case s.UpdatePolicy != nil && s.UpdatePolicy.MinReplicas != nil && *s.UpdatePolicy.MinReplicas < 1:
 		return errors.New("spec.updatePolicy.minReplicas must be positive")
 	case s.StartupBoost != nil:
@@ -99,7 +99,7 @@ func Check(v *Autoscaler) error {
 	return nil
 }
 
-var errNoBoost = errors.New("startupBoost is not carried out by the mesh's own autoscaler")
+var errNoBoost = errors.New("startupBoost is not supported by the built-in autoscaler")
 
 func checkPolicy(p Policy) error {
 	switch {

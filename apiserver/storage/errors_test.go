@@ -52,7 +52,7 @@ func TestOutageIsToldInOneLineWithItsCauses(t *testing.T) {
 	}{
 		"who is missing": {
 			fmt.Errorf("read: %w", &store.Outage{Kind: store.ErrNoQuorum, Voters: 3, Unreachable: []string{"a", "b"}}),
-			"no quorum: a and b do not answer (2 of 3 voters must)", 2,
+			"no quorum: a and b do not answer (2 of 3 voters are needed)", 2,
 		},
 		"a full disk": {&store.Outage{Kind: store.ErrNoSpace, Voters: 1, DiskFull: []string{"a"}}, "the disk of a is full", 1},
 		"a write that was sent": {

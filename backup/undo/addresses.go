@@ -172,7 +172,7 @@ func waitForAddresses(ctx context.Context, resource dynamic.ResourceInterface, s
 		return len(given) > 0, nil
 	})
 	if err != nil {
-		s.Notes = append(s.Notes, fmt.Sprintf("it has not got %s yet, and goes on asking by the annotation %s", s.addresses, addresspool.AddressesAnnotation))
+		s.Notes = append(s.Notes, fmt.Sprintf("it has not received %s yet, and keeps requesting it with the annotation %s", s.addresses, addresspool.AddressesAnnotation))
 		return ctx.Err()
 	}
 	if err := patchMetadata(ctx, resource, s.Name, map[string]any{"annotations": map[string]any{addresspool.AddressesAnnotation: nil}}); err != nil {

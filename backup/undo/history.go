@@ -29,10 +29,10 @@ func (u *Undoer) Find(ctx context.Context, kind schema.GroupVersionKind, namespa
 	}
 	all, err := listAt(ctx, resource, revision, "metadata.name="+name)
 	if err != nil {
-		return nil, fmt.Errorf("read %s %s as it was: %w", kind.Kind, name, err)
+		return nil, fmt.Errorf("read the past version of %s %s: %w", kind.Kind, name, err)
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("there was no %s %s then", kind.Kind, name)
+		return nil, fmt.Errorf("%s %s did not exist at that time", kind.Kind, name)
 	}
 	return all[0], nil
 }
@@ -61,7 +61,7 @@ func (u *Undoer) FindAll(ctx context.Context, resources []schema.GroupVersionRes
 			forbidden = append(forbidden, r.Resource)
 		case apierrors.IsNotFound(err) || apierrors.IsMethodNotSupported(err):
 		case err != nil:
-			return nil, nil, fmt.Errorf("list %s as they were: %w", r.Resource, err)
+			return nil, nil, fmt.Errorf("list past versions of %s: %w", r.Resource, err)
 		}
 		all = append(all, some...)
 	}
@@ -73,7 +73,7 @@ func (u *Undoer) FindAll(ctx context.Context, resources []schema.GroupVersionRes
 // it is now, and was not being deleted. Its status does not count. A namespace must be gone: its
 // own last change says nothing about what is in it.
 func (u *Undoer) FindLastChange(ctx context.Context, kind schema.GroupVersionKind, namespace, name, oldest string) (string, error) {
-	const sayWhen = "say when it was as you want it: --to 3m, or --from BACKUP --key-file KEY"
+	const sayWhen = "specify the time to go back to: --to 3m, or --from BACKUP --key-file KEY"
 	o := &unstructured.Unstructured{}
 	o.SetGroupVersionKind(kind)
 	o.SetNamespace(namespace)
@@ -88,14 +88,14 @@ func (u *Undoer) FindLastChange(ctx context.Context, kind schema.GroupVersionKin
 	case err != nil:
 		return "", fmt.Errorf("read %s %s: %w", kind.Kind, name, err)
 	case isCore(o, "Namespace") && live.GetDeletionTimestamp() == nil:
-		return "", hint.Add(fmt.Errorf("the namespace %s is not deleted", name), sayWhen)
+		return "", hint.Add(fmt.Errorf("the namespace %s has not been deleted", name), sayWhen)
 	}
 	revision, err := replayChanges(ctx, resource, name, oldest, live)
 	if err != nil {
 		return "", hint.Add(fmt.Errorf("read the changes of %s %s: %w", kind.Kind, name, err), sayWhen)
 	}
 	if revision == "" {
-		return "", hint.Add(fmt.Errorf("the mesh remembers no change of %s %s", kind.Kind, name), "what is older than five minutes is in a backup: --from BACKUP --key-file KEY")
+		return "", hint.Add(fmt.Errorf("the cluster has no recorded change of %s %s", kind.Kind, name), "changes older than five minutes need a backup: --from BACKUP --key-file KEY")
 	}
 	return revision, nil
 }
@@ -124,7 +124,7 @@ func replayChanges(ctx context.Context, resource dynamic.ResourceInterface, name
 			return revision, ctx.Err()
 		}
 		if !open {
-			return "", errors.New("they have not all come")
+			return "", errors.New("the watch ended before all changes arrived")
 		}
 		next, ok := e.Object.(*unstructured.Unstructured)
 		if !ok || e.Type == watch.Error {

@@ -20,7 +20,7 @@ func TestTheStateBeforeTheLastChangeIsFound(t *testing.T) {
 		}
 		return c.undo(false, old)
 	}
-	c.expect(undoLast(), "the mesh remembers no change of ConfigMap settings")
+	c.expect(undoLast(), "the cluster has no recorded change of ConfigMap settings")
 	c.patch(o, `{"data":{"a":"2"}}`)
 	c.patch(o, `{"data":{"a":"3"}}`)
 	c.expect(undoLast(), `change configmap/settings in default; data.a: "3" -> "2"`)
@@ -29,7 +29,7 @@ func TestTheStateBeforeTheLastChangeIsFound(t *testing.T) {
 
 	namespace := c.create(`{apiVersion: v1, kind: Namespace, metadata: {name: shop}}`)
 	_, err := c.FindLastChange(t.Context(), namespace.GroupVersionKind(), "", "shop", o.GetResourceVersion())
-	if err == nil || !strings.Contains(err.Error(), "is not deleted") {
+	if err == nil || !strings.Contains(err.Error(), "has not been deleted") {
 		t.Errorf("of a namespace that is there: %v", err)
 	}
 }
@@ -48,7 +48,7 @@ func TestTheBindingOfAClaimThatWasMadeAnewIsNotItsLastChange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := c.undo(false, found); !strings.Contains(got[0], "they are in the volume kept") {
+	if got := c.undo(false, found); !strings.Contains(got[0], "which is in the volume kept") {
 		t.Errorf("got %q, want a refusal that names the old volume", got)
 	}
 }

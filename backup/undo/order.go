@@ -84,10 +84,10 @@ func (p pastObjects) findOwner(o *unstructured.Unstructured) *unstructured.Unstr
 // are all of a namespace.
 func (p pastObjects) findReasonToSkip(o *unstructured.Unstructured, whole bool) string {
 	if o.GetDeletionTimestamp() != nil && holdsState(o) {
-		return fmt.Sprintf("%s %s was being deleted then", o.GetKind(), o.GetName())
+		return fmt.Sprintf("%s %s was being deleted at that time", o.GetKind(), o.GetName())
 	}
 	if o.GetDeletionTimestamp() != nil {
-		return "it was being deleted then"
+		return "it was being deleted at that time"
 	}
 	if !whole {
 		return ""
@@ -97,10 +97,10 @@ func (p pastObjects) findReasonToSkip(o *unstructured.Unstructured, whole bool) 
 	}
 	switch o.GetKind() {
 	case "Event", "Lease", "ControllerRevision":
-		return "it is of that time"
+		return "it is transient"
 	case "Endpoints":
 		if p.selecting[o.GetName()] {
-			return "Service " + o.GetName() + " makes it anew"
+			return "Service " + o.GetName() + " recreates it"
 		}
 	case "ConfigMap":
 		if o.GetName() == "kube-root-ca.crt" {
@@ -108,11 +108,11 @@ func (p pastObjects) findReasonToSkip(o *unstructured.Unstructured, whole bool) 
 		}
 	case "Job":
 		if hasCondition(o, "Complete") || hasCondition(o, "Failed") {
-			return "it had ended, and would run again"
+			return "it had finished, and would run again"
 		}
 	case "Pod":
 		if phase := readString(o, "status", "phase"); phase == string(corev1.PodSucceeded) || phase == string(corev1.PodFailed) {
-			return "it had ended, and would run again"
+			return "it had finished, and would run again"
 		}
 	}
 	return ""
@@ -126,12 +126,12 @@ func (p pastObjects) findReasonToLeaveToOwner(o *unstructured.Unstructured) stri
 	}
 	switch owner := p.byUID[c.UID]; {
 	case !holdsState(o):
-		return fmt.Sprintf("%s %s makes it anew", c.Kind, c.Name)
+		return fmt.Sprintf("%s %s recreates it", c.Kind, c.Name)
 	case isCore(o, "PersistentVolumeClaim") && c.Kind == "Pod" && strings.HasPrefix(o.GetName(), c.Name+"-"):
-		return fmt.Sprintf("the ephemeral volume %s begins empty with its pod", o.GetName())
+		return fmt.Sprintf("the ephemeral volume %s starts empty with its pod", o.GetName())
 	case isCore(o, "Service") && owner != nil && metav1.GetControllerOf(owner) != nil && p.findOwner(owner) != nil:
 		// Nothing would give it to its new owner, and many controllers refuse a Service that is not theirs.
-		return fmt.Sprintf("%s %s makes Service %s anew, with other addresses", c.Kind, c.Name, o.GetName())
+		return fmt.Sprintf("%s %s recreates Service %s, with different addresses", c.Kind, c.Name, o.GetName())
 	}
 	return ""
 }

@@ -26,7 +26,7 @@ func (u *Undoer) relinkOwners(ctx context.Context, s *Step, planning bool) error
 			return fmt.Errorf("look for %s %s, which owned %s: %w", ref.Kind, ref.Name, s, err)
 		}
 		comesBack := s.planned[ref.UID] != nil
-		alone := fmt.Sprintf("its owner %s %s is gone: it stands alone", ref.Kind, ref.Name)
+		alone := fmt.Sprintf("its owner %s %s is gone: it is restored without an owner", ref.Kind, ref.Name)
 		switch {
 		case uid != "":
 			ref.UID = uid
@@ -84,7 +84,7 @@ func (u *Undoer) adoptDependents(ctx context.Context, resource dynamic.ResourceI
 			continue
 		}
 		if err := u.addOwner(ctx, d, s.old.GetUID(), owner.GetUID()); err != nil {
-			errs = append(errs, fmt.Errorf("have it own %s: %w", d, err))
+			errs = append(errs, fmt.Errorf("make it the owner of %s: %w", d, err))
 		}
 	}
 	return errors.Join(errs...)

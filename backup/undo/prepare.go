@@ -44,7 +44,7 @@ func dropServerSet(o *unstructured.Unstructured) {
 func prepareNew(o *unstructured.Unstructured) (notes []string) {
 	dropServerSet(o)
 	if status, _ := o.Object["status"].(map[string]any); len(status) > 0 {
-		notes = append(notes, "a status that its controller writes does not come back")
+		notes = append(notes, "the status, which its controller writes, is not restored")
 	}
 	switch o.GetKind() {
 	case "Pod":
@@ -61,7 +61,7 @@ func prepareNew(o *unstructured.Unstructured) (notes []string) {
 				unstructured.RemoveNestedField(o.Object, append(at, "batch.kubernetes.io/controller-uid")...)
 			}
 		}
-		notes = append(notes, "it runs from its beginning")
+		notes = append(notes, "it runs again from the start")
 	case "Secret":
 		if kind, _, _ := unstructured.NestedString(o.Object, "type"); kind == string(corev1.SecretTypeServiceAccountToken) {
 			dropAnnotations(o, corev1.ServiceAccountUIDKey)
@@ -91,7 +91,7 @@ func prepareChange(o, live *unstructured.Unstructured) (notes []string) {
 	switch o.GetKind() {
 	case "Service":
 		if was, is := readString(o, "spec", "clusterIP"), readString(live, "spec", "clusterIP"); was != is && was != "" && is != "" {
-			notes = append(notes, fmt.Sprintf("it keeps the address %s: for %s delete it, then undo it again", is, was))
+			notes = append(notes, fmt.Sprintf("it keeps the address %s: to get %s, delete it, then undo it again", is, was))
 		}
 		given = append(given, []string{"spec", "clusterIP"}, []string{"spec", "clusterIPs"}, []string{"spec", "healthCheckNodePort"})
 	case "PersistentVolumeClaim":

@@ -94,15 +94,15 @@ func TestClaimsAndSecretsComeBackBeforeTheirOwnerAndAreThenItsOwn(t *testing.T) 
 	whole := c.Client
 	c.Client = noPatches{whole} // the claim cannot have its volume
 	got := c.undo(true, set, claim)
-	c.expect(got[1:], "create statefulset/db in default; mend that, then undo it again")
+	c.expect(got[1:], "create statefulset/db in default; fix that, then undo it again")
 	c.Client = whole
 
 	c.expect(c.undo(true, set, pod, scratch, claim, secret),
 		"create secret/password in default",
-		"create persistentvolumeclaim/data in default; it takes its volume kept again, with the data",
-		"skip persistentvolumeclaim/db-0-tmp in default; the ephemeral volume db-0-tmp begins empty with its pod",
+		"create persistentvolumeclaim/data in default; it is bound to its volume kept again, with the data",
+		"skip persistentvolumeclaim/db-0-tmp in default; the ephemeral volume db-0-tmp starts empty with its pod",
 		"create statefulset/db in default",
-		"skip pod/db-0 in default; StatefulSet db makes it anew")
+		"skip pod/db-0 in default; StatefulSet db recreates it")
 	for _, o := range []*unstructured.Unstructured{claim, secret} {
 		if owners, uid := c.read(o, "metadata.ownerReferences"), c.read(set, "metadata.uid"); !strings.Contains(owners, uid) {
 			t.Errorf("%s has the owners %s, want %s", o.GetKind(), owners, uid)
@@ -116,15 +116,15 @@ func TestAClaimThatHasAnotherVolumeIsNotAsItWas(t *testing.T) {
 	c.create(volumeYAML, "kept", "Retain", "old")
 	live := c.create(claimYAML, "uid: new", "empty")
 	c.expect(c.undo(false, c.parse(claimYAML, "uid: old", "kept")),
-		"refuse persistentvolumeclaim/data in default; it was made anew, without its data: they are in the volume kept; "+
-			"scale what uses it to 0, save what was written since, `skein delete persistentvolumeclaim/data -n default`, "+
-			"then undo it again with --to a time, or --from a backup, in which it had that volume")
+		"refuse persistentvolumeclaim/data in default; it was recreated without its data, which is in the volume kept; "+
+			"scale its workload to 0, save any newer data, run `skein delete persistentvolumeclaim/data -n default`, "+
+			"then undo it again with a --to time or a --from backup in which it had that volume")
 	old := live.DeepCopy()
 	old.SetAnnotations(map[string]string{"pv.kubernetes.io/bind-completed": "yes"})
 	if err := unstructured.SetNestedField(old.Object, "lost", "spec", "volumeName"); err != nil {
 		t.Fatal(err)
 	}
-	c.expect(c.undo(false, old), "nothing persistentvolumeclaim/data in default; its volume lost is gone: its data do not come back")
+	c.expect(c.undo(false, old), "nothing persistentvolumeclaim/data in default; its volume lost is gone: its data is not restored")
 }
 
 func TestUndoHasNoVolumeDeleted(t *testing.T) {
@@ -136,11 +136,11 @@ func TestUndoHasNoVolumeDeleted(t *testing.T) {
 	c.patch(old, `{"metadata":{"annotations":{"local.skein.dev/deletion-grace-period":"720h"}},"spec":{"persistentVolumeReclaimPolicy":"Delete","claimRef":{"uid":"new"}}}`)
 	c.expect(c.undo(false, old), "nothing persistentvolume/kept")
 	c.remove(old)
-	c.expect(c.undo(false, old), "create persistentvolume/kept; only its record comes back: its data are there if they were kept; "+note)
+	c.expect(c.undo(false, old), "create persistentvolume/kept; only the object is restored: its data is there only if it was retained; "+note)
 
 	set := c.create(setYAML, "replicas: 1, persistentVolumeClaimRetentionPolicy: {whenScaled: Delete}")
 	c.patch(set, `{"spec":{"replicas":3}}`)
-	c.expect(c.undo(false, set), "nothing statefulset/db in default; it keeps 3 replicas: with 1 it would delete the claims of the others")
+	c.expect(c.undo(false, set), "nothing statefulset/db in default; it keeps 3 replicas: scaling to 1 would delete the other replicas' claims")
 }
 
 func TestAServiceLosesOnlyWhatIsTakenAndThePlanSaysSo(t *testing.T) {
@@ -174,5 +174,5 @@ func TestAStatusThatIsAFieldAsAnyOtherComesBack(t *testing.T) {
 		return err == nil
 	})
 	old := c.parse(`{apiVersion: example.com/v1, kind: Note, metadata: {namespace: default, name: a}, status: {id: x}}`)
-	c.expect(append(c.undo(false, old), c.read(old, "status.id")), "create note/a in default; a status that its controller writes does not come back", "x")
+	c.expect(append(c.undo(false, old), c.read(old, "status.id")), "create note/a in default; the status, which its controller writes, is not restored", "x")
 }

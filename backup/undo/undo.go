@@ -118,7 +118,7 @@ func (u *Undoer) planStep(ctx context.Context, s *Step) error {
 		return fmt.Errorf("read %s: %w", s, err)
 	}
 	if live.GetDeletionTimestamp() != nil {
-		return hint.Add(fmt.Errorf("%s is being deleted at this moment", s), fmt.Sprintf("`skein wait --for=delete %s --timeout=5m`, then undo it", s.argument()))
+		return hint.Add(fmt.Errorf("%s is still being deleted", s), fmt.Sprintf("`skein wait --for=delete %s --timeout=5m`, then undo it", s.argument()))
 	}
 	s.Notes = prepareChange(s.write, live)
 	if err := u.compareVolumes(ctx, s, live); err != nil || s.Action == Refuse {
@@ -134,13 +134,13 @@ func (u *Undoer) planStep(ctx context.Context, s *Step) error {
 	return nil
 }
 
-var errNoKind = errors.New("the cluster has no such kind now")
+var errNoKind = errors.New("the cluster no longer has this kind")
 
 func (u *Undoer) resourceOf(o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
 	kind := o.GroupVersionKind()
 	m, err := u.Mapper.RESTMapping(kind.GroupKind(), kind.Version)
 	if meta.IsNoMatchError(err) {
-		return nil, hint.Add(fmt.Errorf("%s %s: %w", kind.Kind, o.GetName(), errNoKind), "bring its CustomResourceDefinition back first: crd/NAME")
+		return nil, hint.Add(fmt.Errorf("%s %s: %w", kind.Kind, o.GetName(), errNoKind), "restore its CustomResourceDefinition first: crd/NAME")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("find the resource of %s: %w", kind.Kind, err)
@@ -160,7 +160,7 @@ func (u *Undoer) Do(ctx context.Context, s *Step, dryRun bool) error {
 	}
 	for _, earlier := range slices.Concat(s.claims, s.dependents) {
 		if s.Action == Create && earlier.Action == Create && earlier.err != nil {
-			s.err = hint.Add(fmt.Errorf("%s waits for %s, which has not come back", s, earlier), "mend that, then undo it again")
+			s.err = hint.Add(fmt.Errorf("%s depends on %s, which was not restored", s, earlier), "fix that, then undo it again")
 			return s.err
 		}
 	}
@@ -225,7 +225,7 @@ func restoreManagers(ctx context.Context, resource dynamic.ResourceInterface, s 
 		return nil
 	}
 	if err := patchMetadata(ctx, resource, s.Name, map[string]any{"managedFields": managers}); err != nil {
-		return fmt.Errorf("give the fields back to their managers: %w", err)
+		return fmt.Errorf("restore the field managers: %w", err)
 	}
 	return nil
 }
@@ -247,9 +247,9 @@ func explainRefusal(s *Step, err error) error {
 	err = fmt.Errorf("%s %s: %w", s.Action, s, err)
 	switch {
 	case s.Action == Change && apierrors.IsInvalid(err):
-		return hint.Add(err, fmt.Sprintf("what cannot be changed can be made anew: `skein delete %s`, then undo it again", s.argument()))
+		return hint.Add(err, fmt.Sprintf("to restore immutable fields, recreate the object: `skein delete %s`, then undo it again", s.argument()))
 	case apierrors.IsConflict(err):
-		return hint.Add(err, "it was changed at this moment: undo it again")
+		return hint.Add(err, "it was changed concurrently: undo it again")
 	}
 	return err
 }

@@ -174,8 +174,8 @@ func TestANamespaceComesBackWithWhatItsOwnersDoNotMake(t *testing.T) {
 	other := newCluster(t) // here nothing of it exists any more
 	got := other.undo(true, owned, c.keep(rs, nil, appsv1.SchemeGroupVersion.WithKind("ReplicaSet")), deployment, namespace,
 		c.keep(done, nil, batchv1.SchemeGroupVersion.WithKind("Job")))
-	other.expect(got, "create namespace/shop", "create deployment/web in shop", "skip job/done in shop; it had ended, and would run again",
-		"create configmap/of-web in shop; its owner Secret gone is gone: it stands alone", "skip replicaset/web-1 in shop; Deployment web makes it anew")
+	other.expect(got, "create namespace/shop", "create deployment/web in shop", "skip job/done in shop; it had finished, and would run again",
+		"create configmap/of-web in shop; its owner Secret gone is gone: it is restored without an owner", "skip replicaset/web-1 in shop; Deployment web recreates it")
 	back, err := other.client.AppsV1().Deployments("shop").Get(ctx, "web", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -208,7 +208,7 @@ func TestWhatTheClusterHadGivenIsGivenAnew(t *testing.T) {
 	if err := c.client.BatchV1().Jobs("default").Delete(ctx, "once", metav1.DeleteOptions{PropagationPolicy: &background}); err != nil {
 		t.Fatal(err)
 	}
-	c.expect(c.undo(false, job), "create job/once in default; it runs from its beginning")
+	c.expect(c.undo(false, job), "create job/once in default; it runs again from the start")
 }
 
 // noPatches is a client whose patches of objects without a namespace fail.
@@ -256,7 +256,7 @@ func TestAClaimTakesItsVolumeAgainIfThatWaitsForIt(t *testing.T) {
 	c.undo(false, claim("data", "kept"))
 	c.Client = whole
 	c.expect(c.undo(false, claim("data", "kept"), claim("other", "gone")),
-		"create persistentvolumeclaim/data in default; it takes its volume kept again, with the data",
+		"create persistentvolumeclaim/data in default; it is bound to its volume kept again, with the data",
 		"create persistentvolumeclaim/other in default; its volume gone is gone: it gets a new one, which is empty")
 	pv, err := c.client.CoreV1().PersistentVolumes().Get(ctx, "kept", metav1.GetOptions{})
 	if err != nil || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != "" || pv.Spec.ClaimRef.Name != "data" {
@@ -281,7 +281,7 @@ func TestWhatCannotBeChangedIsSaid(t *testing.T) {
 	if _, err := c.client.CoreV1().Secrets("default").Create(ctx, secret, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	c.expect(c.undo(false, old), `change secret/s in default; type: "c/d" -> "a/b"; what cannot be changed can be made anew: `+"`skein delete secret/s -n default`, then undo it again")
+	c.expect(c.undo(false, old), `change secret/s in default; type: "c/d" -> "a/b"; to restore immutable fields, recreate the object: `+"`skein delete secret/s -n default`, then undo it again")
 }
 
 func TestThePastIsReadThroughTheAPI(t *testing.T) {
@@ -300,7 +300,7 @@ func TestThePastIsReadThroughTheAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.expect(c.undo(false, one), "create configmap/past in default")
-	if _, err := c.Find(ctx, kind, "default", "never", made.ResourceVersion); err == nil || !strings.Contains(err.Error(), "there was no ConfigMap never then") {
+	if _, err := c.Find(ctx, kind, "default", "never", made.ResourceVersion); err == nil || !strings.Contains(err.Error(), "ConfigMap never did not exist at that time") {
 		t.Errorf("got %v", err)
 	}
 	all, forbidden, err := c.FindAll(ctx, []schema.GroupVersionResource{corev1.SchemeGroupVersion.WithResource("configmaps"), appsv1.SchemeGroupVersion.WithResource("deployments")}, "default", made.ResourceVersion)

@@ -43,7 +43,7 @@ func (u *Undoer) findVolume(ctx context.Context, s *Step) (v *unstructured.Unstr
 		return nil, "its volume " + name + " is gone", nil
 	}
 	if apierrors.IsForbidden(err) {
-		err = hint.Add(err, "only who may read and patch PersistentVolumes can give a claim its volume again: ask an administrator")
+		err = hint.Add(err, "rebinding a claim to its volume requires permission to read and patch PersistentVolumes: ask an administrator")
 	}
 	if err != nil {
 		return nil, "", fmt.Errorf("read the volume of %s: %w", s, err)
@@ -69,7 +69,7 @@ func (u *Undoer) relinkVolume(ctx context.Context, s *Step) error {
 		return err
 	}
 	if v != nil {
-		s.volume, s.Notes = v.GetName(), append(s.Notes, "it takes its volume "+v.GetName()+" again, with the data")
+		s.volume, s.Notes = v.GetName(), append(s.Notes, "it is bound to its volume "+v.GetName()+" again, with the data")
 		return nil
 	}
 	unstructured.RemoveNestedField(s.write.Object, "spec", "volumeName")
@@ -95,7 +95,7 @@ func (u *Undoer) reserveVolume(ctx context.Context, s *Step) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("give it the volume %s: %w", s.volume, err)
+		return fmt.Errorf("bind it to the volume %s: %w", s.volume, err)
 	}
 	return nil
 }
@@ -111,14 +111,14 @@ func (u *Undoer) compareVolumes(ctx context.Context, s *Step, live *unstructured
 		return err
 	}
 	if v == nil {
-		s.Notes = append(s.Notes, why+": its data do not come back")
+		s.Notes = append(s.Notes, why+": its data is not restored")
 		return nil
 	}
-	why = "it was made anew, without its data: they are in the volume " + v.GetName()
+	why = "it was recreated without its data, which is in the volume " + v.GetName()
 	s.Action, s.Notes = Refuse, []string{why}
 	s.err = hint.Add(fmt.Errorf("%s: %s", s, why),
-		fmt.Sprintf("scale what uses it to 0, save what was written since, `skein delete %s`, "+
-			"then undo it again with --to a time, or --from a backup, in which it had that volume", s.argument()))
+		fmt.Sprintf("scale its workload to 0, save any newer data, run `skein delete %s`, "+
+			"then undo it again with a --to time or a --from backup in which it had that volume", s.argument()))
 	return nil
 }
 
@@ -146,7 +146,7 @@ func prepareVolume(o, live *unstructured.Unstructured) (notes []string) {
 		is = readString(live, policy...)
 		dropAnnotations(o, gracePeriod, deleteAfter)
 	} else {
-		notes = append(notes, "only its record comes back: its data are there if they were kept")
+		notes = append(notes, "only the object is restored: its data is there only if it was retained")
 	}
 	if !slices.Contains([]string{is, retain, ""}, was) {
 		_ = unstructured.SetNestedField(o.Object, is, policy...) // spec is a map: the policy was read from it
@@ -164,5 +164,5 @@ func prepareScaleDown(o, live *unstructured.Unstructured) (notes []string) {
 		return nil
 	}
 	_ = unstructured.SetNestedField(o.Object, is, "spec", "replicas") // spec is a map: the policy was read from it
-	return []string{fmt.Sprintf("it keeps %d replicas: with %d it would delete the claims of the others", is, was)}
+	return []string{fmt.Sprintf("it keeps %d replicas: scaling to %d would delete the other replicas' claims", is, was)}
 }

@@ -171,7 +171,7 @@ func TestAnAutoscalerFromItsDefinitionToUpstreamsInstallation(t *testing.T) {
 	c.addPod("a", small)
 	c.addPod("b", "{}") // with requests it would be of another class
 	must(t, c.post("/apis/policy/v1/namespaces/default/poddisruptionbudgets", `{metadata: {name: all}, spec: {minAvailable: 2, selector: {}}}`))
-	c.expect("a boost", fmt.Sprint(c.post(autoscalers, head+`startupBoost: {}}}`)), "startupBoost is not carried out")
+	c.expect("a boost", fmt.Sprint(c.post(autoscalers, head+`startupBoost: {}}}`)), "startupBoost is not supported")
 	c.expect("a vast quantity", fmt.Sprint(c.post(autoscalers, head+`resourcePolicy: {containerPolicies: [{containerName: c, minAllowed: {cpu: "1e-9999"}}]}}}`)), "its exponent must be")
 	must(t, c.post(autoscalers, head+`updatePolicy: {updateMode: InPlaceOrRecreate}}}`))
 	c.expect("the key", (<-keys).String(), "default/v")

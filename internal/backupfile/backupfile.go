@@ -49,11 +49,11 @@ type Head struct {
 func Fetch(ctx context.Context, cfg *rest.Config, w io.Writer) error {
 	client, err := kubernetes.NewForConfig(cfg)
 	if err != nil {
-		return fmt.Errorf("make client: %w", err)
+		return fmt.Errorf("create client: %w", err)
 	}
 	body, err := client.Discovery().RESTClient().Get().AbsPath(Path).Stream(ctx)
 	if err != nil {
-		return fmt.Errorf("ask for a backup: %w", err)
+		return fmt.Errorf("request a backup: %w", err)
 	}
 	defer body.Close()
 	if _, err := io.Copy(w, body); err != nil {
@@ -73,11 +73,11 @@ func Read(in io.Reader) (*Head, io.Reader, error) {
 	}
 	switch {
 	case errors.Is(err, bufio.ErrBufferFull):
-		return nil, nil, fmt.Errorf("read the backup: its first line is longer than %d MiB, so it is no backup of Skein", maxHeadBytes>>20)
+		return nil, nil, fmt.Errorf("read the backup: not a Skein backup: its first line is longer than %d MiB", maxHeadBytes>>20)
 	case err != nil:
 		return nil, nil, fmt.Errorf("read the backup: %w", err)
 	case b.Format > Format:
-		return nil, nil, hint.Add(fmt.Errorf("the backup has format %d, this program reads up to %d", b.Format, Format), "take skein "+b.Version)
+		return nil, nil, hint.Add(fmt.Errorf("the backup has format %d, but this binary supports only up to %d", b.Format, Format), "use skein "+b.Version)
 	}
 	return &b, r, nil
 }

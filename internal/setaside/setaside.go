@@ -66,7 +66,7 @@ func (k *Keeper) Expire(healthyFor time.Duration, lowDisk bool) (deleted []strin
 		}
 		folder := filepath.Join(k.dataDir, name)
 		if failed := os.RemoveAll(folder); failed != nil {
-			err = errors.Join(err, fmt.Errorf("delete what was set aside: %w", failed))
+			err = errors.Join(err, fmt.Errorf("delete set-aside data: %w", failed))
 			continue
 		}
 		if !isStore(name) {

@@ -29,7 +29,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	if sum := time.Duration(n)*Day + d; badDays == nil && badRest == nil && sum >= d { // else it has overflowed
 		return sum, nil
 	}
-	return 0, fmt.Errorf("%q is no duration: want 7d, 12h or 1d12h", text)
+	return 0, fmt.Errorf("%q is not a duration: want 7d, 12h or 1d12h", text)
 }
 
 // ParseTime reads a time in RFC 3339, a date, a date with a time of day, or a time of now's day.
@@ -43,7 +43,7 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 			}
 		}
 	}
-	return time.Time{}, fmt.Errorf(`%q is no time: want 2026-12-24, "2026-12-24 18:00", 18:00 or 2026-12-24T18:00:00Z`, text)
+	return time.Time{}, fmt.Errorf(`%q is not a time: want 2026-12-24, "2026-12-24 18:00", 18:00 or 2026-12-24T18:00:00Z`, text)
 }
 
 // rewritten is a flag whose text is brought into the form that its value takes.

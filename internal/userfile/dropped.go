@@ -35,7 +35,7 @@ func CheckOneDocument(text []byte) error {
 	case len(all) > 1:
 		return fmt.Errorf("line %d: only the first YAML document of this file is read", all[1].Line)
 	case len(all) == 1 && err != nil:
-		return fmt.Errorf("%w, and the rest is not read", err)
+		return fmt.Errorf("%w, and the rest is ignored", err)
 	default:
 		return checkKeys(all, true)
 	}
@@ -57,7 +57,7 @@ func parseYAMLOrJSON(text []byte) ([]*yaml.Node, error) {
 	if _, _ = fmt.Sscanf(err.Error(), "line %d:", &line); line == 0 {
 		return all, errors.New("it has a control character or an alias without an anchor")
 	}
-	return all, fmt.Errorf("near line %d it is no YAML or JSON: check the indentation, and that --- stands between objects", line)
+	return all, fmt.Errorf("near line %d: invalid YAML or JSON: check the indentation, and that objects are separated by ---", line)
 }
 
 // isJSON reports whether text is one or more objects in JSON.

@@ -60,7 +60,7 @@ func Decode(raw []byte) ([]byte, error) {
 	}
 	if order := findUTF16(raw); order != nil {
 		if len(raw)%2 != 0 || endsInASCII(raw) {
-			return nil, errors.New("it begins in UTF-16, but is cut off or goes on in another encoding: save it as UTF-8")
+			return nil, errors.New("it begins in UTF-16, but is truncated or continues in another encoding: save it as UTF-8")
 		}
 		units := make([]uint16, len(raw)/2)
 		for i := range units {

@@ -53,9 +53,9 @@ func TestWhatCannotBeReadIsNamed(t *testing.T) {
 		t.Errorf("a missing file: got %v", err)
 	}
 	for raw, want := range map[string]string{
-		"\xff\xfea\x00b": "cut off", "\xff\xfe\x00\x00a\x00\x00\x00": "UTF-32",
-		"\xff\xfe#\x00A=bcd\n": "goes on in another encoding", // echo >> FILE
-		"A=b\nC\x00=\x00d\x00": "line 2 has a NUL",            // PowerShell's >>
+		"\xff\xfea\x00b": "truncated", "\xff\xfe\x00\x00a\x00\x00\x00": "UTF-32",
+		"\xff\xfe#\x00A=bcd\n": "continues in another encoding", // echo >> FILE
+		"A=b\nC\x00=\x00d\x00": "line 2 has a NUL",              // PowerShell's >>
 	} {
 		if err := os.WriteFile(path, []byte(raw), 0o600); err != nil {
 			t.Fatal(err)
@@ -85,8 +85,8 @@ func TestSettingsAreAsTyped(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"# c\nzone=east":    "line 2: want key: value",
-		"a: 1\nb: 2\na: 3":  "line 3: a is set in line 1 already",
-		"a: 1\n---\na: 3":   "line 3: a is set in line 1 already",
+		"a: 1\nb: 2\na: 3":  "line 3: a is already set in line 1",
+		"a: 1\n---\na: 3":   "line 3: a is already set in line 1",
 		"a: 1\nb: [{c: d}]": "line 2: b: want plain values",
 		"a: 1\n# caf\xe9":   "line 2: it is not in UTF-8",
 		"```yaml\na: 1":     "line 1: ",

@@ -35,7 +35,7 @@ func parseDocuments(text []byte) (all []*yaml.Node, _ error) {
 func checkUTF8(text []byte) error {
 	for i, line := range bytes.Split(text, []byte("\n")) {
 		if !utf8.Valid(line) {
-			return fmt.Errorf("line %d: it is not in UTF-8: save the file so", i+1)
+			return fmt.Errorf("line %d: it is not in UTF-8: save the file as UTF-8", i+1)
 		}
 	}
 	return nil
@@ -99,13 +99,13 @@ func appendSettings(all []Setting, document *yaml.Node) ([]Setting, error) {
 	for i := 0; i < len(document.Content); i += 2 {
 		key := document.Content[i]
 		if first, twice := lines[key.Value]; twice {
-			return nil, fmt.Errorf("line %d: %s is set in line %d already", key.Line, key.Value, first)
+			return nil, fmt.Errorf("line %d: %s is already set in line %d", key.Line, key.Value, first)
 		}
 		lines[key.Value], own[key.Value] = key.Line, key.Line
 	}
 	var values map[string]yaml.Node
 	if err := document.Decode(&values); err != nil {
-		return nil, fmt.Errorf("line %d: want a map whose keys are words", document.Line)
+		return nil, fmt.Errorf("line %d: want a map with string keys", document.Line)
 	}
 	for key, value := range values {
 		s := Setting{Key: key, Line: value.Line}

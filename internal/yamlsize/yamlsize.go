@@ -15,7 +15,7 @@ import (
 )
 
 // ErrTooLarge refuses a document that its aliases expand beyond the limit.
-var ErrTooLarge = errors.New("the YAML is larger with its aliases expanded")
+var ErrTooLarge = errors.New("the YAML is too large once its aliases are expanded")
 
 // Check returns ErrTooLarge if the first document of text expands to more than limit bytes, and another error
 // if it can be decoded but not measured. What is no YAML passes: its decoder refuses it in its own words.

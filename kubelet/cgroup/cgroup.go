@@ -118,11 +118,11 @@ func (h hierarchy) hasController(controller string) bool {
 // of all cgroups.
 func (t *Tree) Ensure(path string, l Limits) error {
 	if !t.isBelowRoot(path) && (t.root == "/" || filepath.Join("/", path) != t.root) {
-		return fmt.Errorf("make cgroup %s: not below %s", path, t.root)
+		return fmt.Errorf("create cgroup %s: not below %s", path, t.root)
 	}
 	for _, h := range t.hierarchies {
 		if err := h.makeDirs(path); err != nil {
-			return fmt.Errorf("make cgroup %s in %s: %w", path, h.dir, err)
+			return fmt.Errorf("create cgroup %s in %s: %w", path, h.dir, err)
 		}
 	}
 	return t.SetLimits(path, l)

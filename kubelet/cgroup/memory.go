@@ -47,7 +47,7 @@ func (t *Tree) HasMemoryLimit(path string, most int64) bool {
 func (t *Tree) readMemoryFile(path, name string) ([]byte, error) {
 	i := slices.IndexFunc(t.hierarchies, func(h hierarchy) bool { return t.Unified() || slices.Contains(h.controllers, "memory") })
 	if i < 0 {
-		return nil, errors.New("no hierarchy has the controller")
+		return nil, errors.New("no cgroup hierarchy has the controller")
 	}
 	return os.ReadFile(filepath.Join(t.hierarchies[i].dir, path, name))
 }

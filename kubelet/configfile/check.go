@@ -33,7 +33,7 @@ func dropHarmful(s *Settings) []Ignored {
 		}
 	}
 	if v, err := cliflag.TLSVersion(s.TLSMinVersion); err == nil && v < tls.VersionTLS12 {
-		out, s.TLSMinVersion = append(out, Ignored{"tlsMinVersion", "nothing older than TLS 1.2 is spoken"}), ""
+		out, s.TLSMinVersion = append(out, Ignored{"tlsMinVersion", "versions older than TLS 1.2 are not supported"}), ""
 	}
 	s.TLSCipherSuites = slices.DeleteFunc(s.TLSCipherSuites, func(name string) bool {
 		_, weak := cliflag.InsecureTLSCiphers()[name]
@@ -53,7 +53,7 @@ func checkSettings(s *Settings) error {
 func checkShutdown(s *Settings) error {
 	const longest = 24 * time.Hour
 	if s.ShutdownGracePeriod.Duration != 0 && len(s.ShutdownGracePeriodByPodPriority) > 0 {
-		return errors.New("shutdownGracePeriodByPodPriority: it takes the place of shutdownGracePeriod, which is set too")
+		return errors.New("shutdownGracePeriodByPodPriority: cannot be set together with shutdownGracePeriod")
 	}
 	for _, p := range s.ShutdownGracePeriodByPodPriority {
 		if err := checkRange("shutdownGracePeriodSeconds", &p.ShutdownGracePeriodSeconds, 0, int64(longest/time.Second)); err != nil {
@@ -149,7 +149,7 @@ func checkImageSettings(s *Settings) error {
 func checkSysctls(s *Settings) error {
 	for _, name := range slices.Concat(s.AllowedUnsafeSysctls, slices.Sorted(maps.Keys(s.DefaultPodSysctls))) {
 		if namespace, _, _ := sysctl.GetNamespace(name); namespace == sysctl.UnknownNamespace {
-			return fmt.Errorf("sysctl %q: it belongs to no namespace of a pod", name)
+			return fmt.Errorf("sysctl %q: it is not namespaced", name)
 		}
 	}
 	return nil
@@ -164,7 +164,7 @@ func checkTaints(taints []corev1.Taint) error {
 			wrong = append(wrong, fmt.Sprintf("want one of the effects %q", effects))
 		}
 		if slices.ContainsFunc(taints[:i], func(other corev1.Taint) bool { return other.MatchTaint(&t) }) {
-			wrong = append(wrong, "it is there twice")
+			wrong = append(wrong, "it is listed twice")
 		}
 		if len(wrong) > 0 {
 			return fmt.Errorf("registerWithTaints %q: %s", t.ToString(), wrong[0])
@@ -191,7 +191,7 @@ func RestrictTLS(c *tls.Config, s *Settings) error {
 	for _, id := range s.TLSCurvePreferences {
 		curve := tls.CurveID(id)
 		if int32(curve) != id || strings.HasPrefix(curve.String(), "CurveID(") {
-			return fmt.Errorf("tlsCurvePreferences: no key exchange has the number %d", id)
+			return fmt.Errorf("tlsCurvePreferences: unknown key exchange %d", id)
 		}
 		c.CurvePreferences = append(slices.Clone(c.CurvePreferences), curve)
 	}

@@ -94,7 +94,7 @@ func mergePatch(into, patch map[string]any) {
 type Ignored struct{ Field, Why string }
 
 // String returns the line that the user is told.
-func (i Ignored) String() string { return i.Field + " is not honoured: " + i.Why }
+func (i Ignored) String() string { return i.Field + " is ignored: " + i.Why }
 
 // Resolve returns the document's settings that the kubelet honours, together with those
 // of peer, which come from flags or from the mesh and outrank the document's. It names the
@@ -124,7 +124,7 @@ func (d Document) Resolve(peer Settings) (Settings, []Ignored, error) {
 			own.Set(value)
 		case isSame(value, reflect.Zero(value.Type())), isSame(value, own):
 		case f.why == honoured:
-			ignored = append(ignored, Ignored{f.path, "the flag for it outranks the file"})
+			ignored = append(ignored, Ignored{f.path, "its flag overrides the file"})
 		case !isSame(value, f.findIn(&usual)):
 			ignored = append(ignored, Ignored{f.path, f.why})
 		}
@@ -186,7 +186,7 @@ func decodeValue(raw any, into reflect.Value) error {
 		return err
 	}
 	if yaml.UnmarshalStrict(b, into.Addr().Interface()) != nil {
-		return fmt.Errorf("%s is not of the type %s", b, strings.TrimPrefix(into.Type().String(), "*"))
+		return fmt.Errorf("%s is not of type %s", b, strings.TrimPrefix(into.Type().String(), "*"))
 	}
 	return nil
 }

@@ -15,14 +15,14 @@ const honoured = ""
 
 // The reasons that several fields have.
 const (
-	ownAuthority  = "the mesh issues and renews the node's certificates"
-	alwaysChecked = "the node API always authenticates and authorizes as the mesh's API does"
-	ownCgroups    = "a peer makes its cgroups itself, below --cgroup-parent"
-	noHeartbeats  = "who lives is known by gossip, and the Node's status is written when it changes"
+	ownAuthority  = "the cluster issues and renews the node's certificates"
+	alwaysChecked = "the node API always authenticates and authorizes like the cluster's API"
+	ownCgroups    = "a peer creates its own cgroups, under --cgroup-parent"
+	noHeartbeats  = "gossip detects failures, and the Node's status is written when it changes"
 	noThrottling  = "the kubelet does not throttle itself; the API server's priority and fairness does"
 	noIPTables    = "a peer writes no iptables rules"
 	noMemoryQoS   = "memory is only limited, neither throttled nor protected"
-	noProfiles    = "the daemon's profiles are at /debug/pprof of the API"
+	noProfiles    = "the daemon's profiles are at /debug/pprof on the API"
 )
 
 // listFields returns all fields of KubeletConfiguration. A test holds it complete.
@@ -55,7 +55,7 @@ func podFields() []field {
 		{"containerLogMaxSize", "10Mi", honoured},
 		{"containerLogMaxFiles", "5", honoured},
 		{"containerLogMonitorInterval", "10s", honoured},
-		{"containerLogMaxWorkers", "1", "logs are only renamed, not compressed: one worker does that"},
+		{"containerLogMaxWorkers", "1", "logs are only renamed, not compressed, so one worker is enough"},
 		{"staticPodPath", "", honoured},
 		{"fileCheckFrequency", "20s", honoured},
 		{"staticPodURL", "", honoured},
@@ -64,10 +64,10 @@ func podFields() []field {
 		{"shutdownGracePeriod", "", honoured},
 		{"shutdownGracePeriodCriticalPods", "", honoured},
 		{"shutdownGracePeriodByPodPriority", "", honoured},
-		{"userNamespaces.idsPerPod", "65536", "each pod has 65536 ids"},
-		{"syncFrequency", "", "pods are synced when something changes, not by the clock"},
+		{"userNamespaces.idsPerPod", "65536", "each pod has 65536 IDs"},
+		{"syncFrequency", "", "pods are synced on changes, not periodically"},
 		{"configMapAndSecretChangeDetectionStrategy", "Watch", "ConfigMaps and Secrets are always watched"},
-		{"volumeStatsAggPeriod", "", "volumes are measured when somebody asks"},
+		{"volumeStatsAggPeriod", "", "volumes are measured on demand"},
 		{"volumePluginDir", "", "there are no FlexVolume drivers"},
 		{"enableControllerAttachDetach", "true", "only the controller attaches volumes"},
 	}
@@ -94,7 +94,7 @@ func resourceFields() []field {
 	return []field{
 		{"cpuManagerPolicy", "none", honoured},
 		{"cpuManagerPolicyOptions", "", honoured},
-		{"cpuManagerReconcilePeriod", "", "containers are moved when the shared CPUs change, not by the clock"},
+		{"cpuManagerReconcilePeriod", "", "containers are moved when the shared CPUs change, not periodically"},
 		{"memoryManagerPolicy", "None", honoured},
 		{"reservedMemory", "", honoured},
 		{"topologyManagerPolicy", "none", honoured},
@@ -118,8 +118,8 @@ func resourceFields() []field {
 		{"evictionMaxPodGracePeriod", "", honoured},
 		{"evictionMinimumReclaim", "", honoured},
 		{"mergeDefaultEvictionSettings", "false", honoured},
-		{"kernelMemcgNotification", "", "memory is measured by the clock, more often while it runs out"},
-		{"localStorageCapacityIsolation", "true", "limits of ephemeral storage always hold"},
+		{"kernelMemcgNotification", "", "memory is polled, more often when it runs low"},
+		{"localStorageCapacityIsolation", "true", "ephemeral storage limits are always enforced"},
 	}
 }
 
@@ -135,13 +135,13 @@ func serverFields() []field {
 		{"healthzPort", "0", honoured},
 		{"healthzBindAddress", "127.0.0.1", honoured},
 		{"enableServer", "true", "logs, exec and metrics of pods need the node API"},
-		{"address", "0.0.0.0", "the node API listens on all addresses, by any of which peers may call it"},
-		{"port", "", "--node-port says it"},
+		{"address", "0.0.0.0", "the node API listens on all addresses, because peers may use any of them"},
+		{"port", "", "use --node-port instead"},
 		{"readOnlyPort", "", alwaysChecked},
 		{"authentication.anonymous.enabled", "false", alwaysChecked},
 		{"authentication.webhook.enabled", "true", alwaysChecked},
 		{"authentication.webhook.cacheTTL", "2m", alwaysChecked},
-		{"authentication.x509.clientCAFile", "", "only the mesh's own authority is trusted"},
+		{"authentication.x509.clientCAFile", "", "only the cluster's own CA is trusted"},
 		{"authorization.mode", "Webhook", alwaysChecked},
 		{"authorization.webhook.cacheAuthorizedTTL", "5m", alwaysChecked},
 		{"authorization.webhook.cacheUnauthorizedTTL", "30s", alwaysChecked},
@@ -149,10 +149,10 @@ func serverFields() []field {
 		{"tlsPrivateKeyFile", "", ownAuthority},
 		{"rotateCertificates", "true", ownAuthority},
 		{"serverTLSBootstrap", "true", ownAuthority},
-		{"streamingConnectionIdleTimeout", "4h", "the container runtime ends idle streams"},
+		{"streamingConnectionIdleTimeout", "4h", "the container runtime closes idle streams"},
 		{"enableProfilingHandler", "false", noProfiles},
 		{"enableContentionProfiling", "", noProfiles},
-		{"enableDebugFlagsHandler", "false", "--log-level says what is logged"},
+		{"enableDebugFlagsHandler", "false", "use --log-level instead"},
 		{"showHiddenMetricsForVersion", "", "no metrics are hidden"},
 	}
 }
@@ -160,14 +160,14 @@ func serverFields() []field {
 // peerFields returns the fields about what belongs to the whole daemon or to the mesh.
 func peerFields() []field {
 	return []field{
-		{"clusterDNS", "", "pods ask their own peer, at the tenth address of --service-cidr"},
-		{"clusterDomain", "", "--cluster-domain of the first peer says it for the whole mesh"},
-		{"podCIDR", "", "the mesh gives each machine its range"},
+		{"clusterDNS", "", "pods query their own peer, at the tenth address of --service-cidr"},
+		{"clusterDomain", "", "the first peer's --cluster-domain sets it for the whole cluster"},
+		{"podCIDR", "", "the cluster assigns each machine its range"},
 		{"hairpinMode", "", "pods always reach themselves through their Services"},
 		{"makeIPTablesUtilChains", "false", noIPTables},
 		{"iptablesMasqueradeBit", "", noIPTables},
 		{"iptablesDropBit", "", noIPTables},
-		{"containerRuntimeEndpoint", "", "--runtime-endpoint says it; without that, the embedded containerd runs the pods"},
+		{"containerRuntimeEndpoint", "", "use --runtime-endpoint instead; by default the embedded containerd runs the pods"},
 		{"imageServiceEndpoint", "", "the container runtime serves the images, too"},
 		{"podLogsDir", "/var/log/pods", "logs are in the data directory, and mounted at /var/log/pods"},
 		{"cgroupDriver", "cgroupfs", ownCgroups},
@@ -177,9 +177,9 @@ func peerFields() []field {
 		{"systemCgroups", "", ownCgroups},
 		{"failCgroupV1", "false", "both versions of cgroups work"},
 		{"oomScoreAdj", "", "the guard sets the OOM scores of the peer's processes"},
-		{"maxOpenFiles", "", "the daemon has the hard limit of what started it"},
+		{"maxOpenFiles", "", "the daemon inherits the hard limit of the process that started it"},
 		{"protectKernelDefaults", "", "the kernel's settings for memory and panics are neither changed nor checked"},
-		{"registerNode", "true", "--engine=none makes a peer without a Node"},
+		{"registerNode", "true", "use --engine=none for a peer without a Node"},
 		{"runOnce", "", "upstream has removed it, too"},
 		{"nodeStatusUpdateFrequency", "10s", noHeartbeats},
 		{"nodeStatusReportFrequency", "", noHeartbeats},
@@ -188,9 +188,9 @@ func peerFields() []field {
 		{"kubeAPIBurst", "", noThrottling},
 		{"eventRecordQPS", "", noThrottling},
 		{"eventBurst", "", noThrottling},
-		{"contentType", "application/vnd.kubernetes.protobuf", "the daemon chooses how it speaks to the API"},
+		{"contentType", "application/vnd.kubernetes.protobuf", "the daemon chooses the content type for API requests"},
 		{"featureGates", "", "a peer has no feature gates"},
-		{"logging", "", "the kubelet writes into the daemon's log, by --log-level"},
+		{"logging", "", "the kubelet writes to the daemon's log, controlled by --log-level"},
 		{"tracing", "", "the kubelet sends no traces"},
 	}
 }

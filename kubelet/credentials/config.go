@@ -74,7 +74,7 @@ func ReadPlugins(path, binDir string) ([]Plugin, error) {
 		}
 	}
 	if len(out) == 0 {
-		return nil, fmt.Errorf("%s: it names no provider", path)
+		return nil, fmt.Errorf("%s: it lists no provider", path)
 	}
 	return out, nil
 }
@@ -83,15 +83,15 @@ func (p *Plugin) checkConfig(before []Plugin) error {
 	t := p.TokenAttributes
 	switch {
 	case p.Name == "" || p.Name == "." || p.Name == ".." || strings.ContainsAny(p.Name, "/ "):
-		return errors.New("its name must be that of a file")
+		return errors.New("its name must be a file name")
 	case slices.ContainsFunc(before, func(other Plugin) bool { return other.Name == p.Name }):
-		return errors.New("it is there twice")
+		return errors.New("it is listed twice")
 	case !isKnownVersion(p.APIVersion, protocolGroup):
 		return fmt.Errorf("want apiVersion %sv1", protocolGroup)
 	case len(p.MatchImages) == 0:
 		return errors.New("matchImages is required")
 	case p.DefaultCacheDuration == nil || p.DefaultCacheDuration.Duration < 0:
-		return errors.New("defaultCacheDuration is required, and not negative")
+		return errors.New("defaultCacheDuration is required and must not be negative")
 	case t == nil:
 	case p.APIVersion != protocolGroup+"v1":
 		return fmt.Errorf("tokenAttributes need apiVersion %sv1", protocolGroup)

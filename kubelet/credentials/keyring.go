@@ -68,7 +68,7 @@ func (k *Keyring) FindLogins(ctx context.Context, pod *corev1.Pod, image string)
 	}
 	var own DockerConfig
 	if raw, err := userfile.Read(k.cfg.DockerConfigFile); !errors.Is(err, os.ErrNotExist) && (err != nil || json.Unmarshal(raw, &own) != nil) {
-		errs = append(errs, fmt.Errorf("%s is no docker configuration", k.cfg.DockerConfigFile))
+		errs = append(errs, fmt.Errorf("%s is not a Docker configuration", k.cfg.DockerConfigFile))
 	}
 	for _, auth := range own.FindLogins(image) {
 		out = append(out, Login{Auth: auth})

@@ -101,7 +101,7 @@ func TestALoginForATokenStaysWithItsAccount(t *testing.T) {
 
 func TestAPluginThatFailsOrLiesGivesNoLogin(t *testing.T) {
 	for script, want := range map[string]string{
-		"echo secret >&2; exit 3": "exit status 3", "echo secret": "no CredentialProviderResponse", "yes secret": "credential provider p",
+		"echo secret >&2; exit 3": "exit status 3", "echo secret": "not a CredentialProviderResponse", "yes secret": "credential provider p",
 		answerWith("secret", `"cacheKeyType":"Pod"`): "cacheKeyType", answerWith("a@aud", `"cacheKeyType":"Image"`): "the pod's token",
 		"sleep 600 & wait": "deadline exceeded",
 	} {

@@ -91,7 +91,7 @@ func (p *provider) findAnswer(ctx context.Context, pod *corev1.Pod, image string
 	}
 	scope, known := scopes[keyType]
 	if !known {
-		return answer{}, errors.New("its answer has no valid cacheKeyType")
+		return answer{}, errors.New("its response has no valid cacheKeyType")
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -167,7 +167,7 @@ func (p *provider) askPlugin(ctx context.Context, who asker, image string) (answ
 	}
 	for pattern, auth := range resp.Auth {
 		if who.pod != nil && !perToken && auth.Password == token.Status.Token {
-			return answer{}, "", errors.New("it answers with the pod's token, which needs the cacheType Token")
+			return answer{}, "", errors.New("it returns the pod's token, which requires the cacheType Token")
 		}
 		a.logins.Auths[pattern] = DockerAuth{Username: auth.Username, Password: auth.Password}
 	}
@@ -199,7 +199,7 @@ func (p *provider) runProgram(ctx context.Context, req *pluginv1.CredentialProvi
 	}
 	resp := &pluginv1.CredentialProviderResponse{}
 	if json.Unmarshal(stdout.data, resp) != nil || resp.APIVersion != p.APIVersion || resp.Kind != "CredentialProviderResponse" {
-		return nil, fmt.Errorf("its answer is no CredentialProviderResponse of %s", p.APIVersion)
+		return nil, fmt.Errorf("its response is not a CredentialProviderResponse of %s", p.APIVersion)
 	}
 	return resp, nil
 }
@@ -210,7 +210,7 @@ type boundedBuffer struct{ data []byte }
 // Write implements io.Writer.
 func (b *boundedBuffer) Write(p []byte) (int, error) {
 	if len(b.data)+len(p) > maxOutput {
-		return 0, errors.New("it writes too much")
+		return 0, errors.New("its output is too large")
 	}
 	b.data = append(b.data, p...)
 	return len(p), nil

@@ -115,7 +115,7 @@ func (c *Client) Health(ctx context.Context) (Health, error) {
 		return Health{}, fmt.Errorf("ask the runtime for its status: %w", err)
 	}
 	h := Health{
-		Runtime: errors.New("it does not say"), Network: errors.New("it does not say"),
+		Runtime: errors.New("the runtime does not report this condition"), Network: errors.New("the runtime does not report this condition"),
 		Name: v.RuntimeName, Version: v.RuntimeVersion, Handlers: r.RuntimeHandlers, Features: r.Features,
 	}
 	for _, cond := range r.Status.GetConditions() {

@@ -66,7 +66,7 @@ func (h Health) checkNeeds(n podNeeds, handler string) error {
 	case n.imageVolumes && h.isContainerdBefore(2, 1):
 		return fmt.Errorf("can't mount a volume of type `image`, containerd %s is older than 2.1", h.Version)
 	case n.cdi && h.isContainerdBefore(1, 7):
-		return fmt.Errorf("can't give the devices of resource claims, containerd %s is older than 1.7 and has no CDI", h.Version)
+		return fmt.Errorf("can't provide the devices of resource claims, containerd %s is older than 1.7 and has no CDI", h.Version)
 	}
 	return nil
 }

@@ -116,11 +116,11 @@ func dialDriver(ctx context.Context, name, endpoint string) (*driver, error) {
 	}
 	d := &driver{name: name, conn: conn, node: csi.NewNodeClient(conn), capabilities: map[csi.NodeServiceCapability_RPC_Type]bool{}}
 	if d.info, err = d.node.NodeGetInfo(ctx, &csi.NodeGetInfoRequest{}); err != nil {
-		return nil, errors.Join(fmt.Errorf("ask driver %s for its node: %w", name, err), conn.Close())
+		return nil, errors.Join(fmt.Errorf("get node info from driver %s: %w", name, err), conn.Close())
 	}
 	all, err := d.node.NodeGetCapabilities(ctx, &csi.NodeGetCapabilitiesRequest{})
 	if err != nil && status.Code(err) != codes.Unimplemented {
-		return nil, errors.Join(fmt.Errorf("ask driver %s what it can do: %w", name, err), conn.Close())
+		return nil, errors.Join(fmt.Errorf("get the capabilities of driver %s: %w", name, err), conn.Close())
 	}
 	for _, c := range all.GetCapabilities() {
 		d.capabilities[c.GetRpc().GetType()] = true

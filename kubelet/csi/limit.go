@@ -42,7 +42,7 @@ func (p *Plugins) refreshLimits(ctx context.Context) (again time.Duration) {
 		}
 		d.limitReadAt = time.Now()
 		if err := p.refreshLimit(ctx, d); err != nil && ctx.Err() == nil {
-			p.cfg.Log.WarnContext(ctx, "limit of volumes not updated", "driver", d.name, "err", err)
+			p.cfg.Log.WarnContext(ctx, "cannot update the volume limit", "driver", d.name, "err", err)
 		}
 	}
 	return again

@@ -241,13 +241,13 @@ func (p *Plugins) readAttachment(ctx context.Context, m *mounting) (map[string]s
 	a, err := p.cfg.Client.StorageV1().VolumeAttachments().Get(ctx, name, metav1.GetOptions{})
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("volume attachment is not there yet: %w", err)
+		return nil, fmt.Errorf("volume attachment does not exist yet: %w", err)
 	case a.DeletionTimestamp != nil:
 		return nil, fmt.Errorf("volume attachment %s is being deleted", name)
 	case a.Status.AttachError != nil:
 		return nil, p.explainAttachError(ctx, m, a.Status.AttachError)
 	case !a.Status.Attached:
-		return nil, fmt.Errorf("volume attachment %s is being worked on", name)
+		return nil, fmt.Errorf("volume attachment %s is still in progress", name)
 	}
 	return a.Status.AttachmentMetadata, nil
 }
@@ -277,7 +277,7 @@ func (p *Plugins) stageVolume(ctx context.Context, m *mounting, publishContext m
 	}
 	path := p.stagingPath(&m.record)
 	if err := os.MkdirAll(path, 0o750); err != nil {
-		return fmt.Errorf("make staging path: %w", err)
+		return fmt.Errorf("create staging path: %w", err)
 	}
 	_, err = m.driver.node.NodeStageVolume(ctx, &csi.NodeStageVolumeRequest{
 		VolumeId: m.record.Handle, PublishContext: publishContext, StagingTargetPath: path,
@@ -309,7 +309,7 @@ func (p *Plugins) publishVolume(ctx context.Context, m *mounting, publishContext
 		req.StagingTargetPath = p.stagingPath(&m.record)
 	}
 	if err := os.MkdirAll(filepath.Dir(req.TargetPath), 0o750); err != nil {
-		return fmt.Errorf("make target path: %w", err)
+		return fmt.Errorf("create target path: %w", err)
 	}
 	_, err = m.driver.node.NodePublishVolume(ctx, req)
 	if err == nil && !isPublished(req.TargetPath, m.record.Block) {

@@ -49,7 +49,7 @@ func (r *volumeRecord) uniqueName() corev1.UniqueVolumeName {
 // writeTo writes the record into the volume's directory in one step.
 func (r *volumeRecord) writeTo(dir string) error {
 	if err := atomicfile.MkdirAll(dir, 0o750); err != nil {
-		return fmt.Errorf("make directory of volume: %w", err)
+		return fmt.Errorf("create directory of volume: %w", err)
 	}
 	if err := statefile.Write(filepath.Join(dir, recordFile), r, statefile.Synced); err != nil {
 		return fmt.Errorf("write record of volume: %w", err)
@@ -75,7 +75,7 @@ func (p *Plugins) readRecordsIn(dir string) (map[string]*volumeRecord, error) {
 		switch err := statefile.Read(f, r); {
 		case errors.Is(err, os.ErrNotExist): // unmounted meanwhile
 		case statefile.IsDamaged(err):
-			p.cfg.Log.Warn("record of a volume is damaged and not used", "path", f, "err", err)
+			p.cfg.Log.Warn("ignoring a damaged volume record", "path", f, "err", err)
 		case err != nil:
 			return nil, fmt.Errorf("read record of volume: %w", err)
 		default:

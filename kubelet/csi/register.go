@@ -27,7 +27,7 @@ func (p *Plugins) Run(ctx context.Context) {
 		p.nodeInfoMu.Lock()
 		defer p.nodeInfoMu.Unlock()
 		if err := p.pruneNodeInfo(ctx); err != nil {
-			p.cfg.Log.DebugContext(ctx, "CSINode may name drivers that have gone", "err", err)
+			p.cfg.Log.DebugContext(ctx, "CSINode may list drivers that are gone", "err", err)
 			return pruneDelay
 		}
 		return 0
@@ -38,7 +38,7 @@ func (p *Plugins) Run(ctx context.Context) {
 // properties on the node.
 func (p *Plugins) Register(ctx context.Context, info plugin.Plugin) (plugin.Session, error) {
 	if !supportsV1(info.Versions) {
-		return nil, fmt.Errorf("driver %s speaks CSI %s, not 1.x", info.Name, strings.Join(info.Versions, ", "))
+		return nil, fmt.Errorf("driver %s supports CSI %s, not 1.x", info.Name, strings.Join(info.Versions, ", "))
 	}
 	d, err := dialDriver(ctx, info.Name, info.Endpoint)
 	if err != nil {

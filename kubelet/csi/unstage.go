@@ -24,7 +24,7 @@ func (p *Plugins) deferUnstage(ctx context.Context, r *volumeRecord, cause error
 	if err := r.writeTo(filepath.Join(p.unstagingDir(), hexHash(r.volumeKey()))); err != nil {
 		return errors.Join(cause, err)
 	}
-	p.cfg.Log.WarnContext(ctx, "volume not unstaged, trying on", "volume", r.Name, "err", cause)
+	p.cfg.Log.WarnContext(ctx, "cannot unstage volume, trying again", "volume", r.Name, "err", cause)
 	p.unstaging.wakeAfter(unstageRetry)
 	return nil
 }
@@ -39,7 +39,7 @@ func (p *Plugins) unstageDeferred(ctx context.Context) time.Duration {
 	}
 	err = errors.Join(err, all.Wait())
 	if err != nil {
-		p.cfg.Log.DebugContext(ctx, "volumes not unstaged", "err", err)
+		p.cfg.Log.DebugContext(ctx, "cannot unstage volumes", "err", err)
 		return unstageRetry
 	}
 	return 0

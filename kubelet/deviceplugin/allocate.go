@@ -217,7 +217,7 @@ func (in *instance) callAllocate(ctx context.Context, g *Grant) error {
 		ContainerRequests: []*pluginapi.ContainerAllocateRequest{{DevicesIds: listIDs(g.Devices)}},
 	})
 	if err == nil && len(resp.ContainerResponses) == 0 {
-		err = errors.New("the answer is for no container")
+		err = errors.New("the response lists no container")
 	}
 	if err != nil {
 		return plugin.DescribeFailure("Allocate of "+string(in.resource), err)

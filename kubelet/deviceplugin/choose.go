@@ -20,7 +20,7 @@ type supply struct {
 type preference func(available, included []Device, size int) ([]string, error)
 
 // errLeaving says that a container will get its devices when a pod has ended.
-var errLeaving = errors.New("a pod that was deleted still has the devices")
+var errLeaving = errors.New("a deleted pod still holds the devices")
 
 // listReusable returns the devices of init containers that no container after them has got.
 func listReusable(earlier []Grant) []Device {

@@ -278,7 +278,7 @@ func TestAPodWaitsForTheDevicesOfOneThatWasDeletedByForce(t *testing.T) {
 	n.run(newPod("old", "app4"))
 	n.gone.Store(types.UID("old"), true)
 	pod := newPod("new", "app1")
-	n.expect("while it runs", n.run(pod), "example.test/gpu: a pod that was deleted still has the devices")
+	n.expect("while it runs", n.run(pod), "example.test/gpu: a deleted pod still holds the devices")
 	n.Release("old")
 	n.expect("when it has ended", n.start(pod), "a")
 }

@@ -105,7 +105,7 @@ func (s *checkpoint) mapHolders(g Grant) map[string]types.UID {
 }
 
 // errTaken says that another pod has got a device since it was chosen.
-var errTaken = errors.New("another pod has just got the device")
+var errTaken = errors.New("the device was just allocated to another pod")
 
 // replaceGrants puts grants, all of one pod and resource, in the place of those on record. It is
 // the only way by which a device gets on record.

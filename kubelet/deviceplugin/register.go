@@ -77,7 +77,7 @@ func (r *registrar) Register(ctx context.Context, req *pluginapi.RegisterRequest
 	endpoint := filepath.Join(r.dir, filepath.Join("/", req.Endpoint)) // it cannot leave the directory
 	session, err := r.plugins.Register(ctx, plugin.Plugin{Name: req.ResourceName, Endpoint: endpoint, Versions: []string{req.Version}})
 	if err != nil {
-		r.plugins.cfg.Log.WarnContext(ctx, "plugin not registered", "socket", endpoint, "err", err)
+		r.plugins.cfg.Log.WarnContext(ctx, "cannot register plugin", "socket", endpoint, "err", err)
 		return nil, err
 	}
 	r.plugins.cfg.Log.InfoContext(ctx, "plugin registered", "type", "DevicePlugin", "name", req.ResourceName)
@@ -88,7 +88,7 @@ func (r *registrar) Register(ctx context.Context, req *pluginapi.RegisterRequest
 // Register is the [plugin.Handler] of device plugins. The session ends with the plugin's stream.
 func (p *Plugins) Register(ctx context.Context, info plugin.Plugin) (plugin.Session, error) {
 	if !slices.Contains(info.Versions, pluginapi.Version) {
-		return nil, fmt.Errorf("the device plugin speaks %q, not %s", info.Versions, pluginapi.Version)
+		return nil, fmt.Errorf("the device plugin uses API version %q, not %s", info.Versions, pluginapi.Version)
 	}
 	if !isExtendedResourceName(info.Name) {
 		return nil, fmt.Errorf("the ResourceName %q is invalid: it must be like example.com/device", info.Name)
@@ -110,7 +110,7 @@ func (p *Plugins) Register(ctx context.Context, info plugin.Plugin) (plugin.Sess
 	return func(ctx context.Context) {
 		defer p.removeInstance(in)
 		if err := p.watchDevices(ctx, in); ctx.Err() == nil {
-			p.cfg.Log.InfoContext(ctx, "device plugin has gone", "name", info.Name, "err", err)
+			p.cfg.Log.InfoContext(ctx, "device plugin disconnected", "name", info.Name, "err", err)
 		}
 	}, nil
 }

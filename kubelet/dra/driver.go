@@ -172,10 +172,10 @@ func (d *Drivers) wipeSlices(ctx context.Context, driver string) bool {
 	selector := fields.Set{resourcev1.ResourceSliceSelectorNodeName: d.cfg.NodeName, resourcev1.ResourceSliceSelectorDriver: driver}
 	err := d.cfg.Client.ResourceV1().ResourceSlices().DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{FieldSelector: selector.String()})
 	if err != nil {
-		d.cfg.Log.DebugContext(ctx, "resource slices of a driver that has gone not removed", "driver", driver, "err", err)
+		d.cfg.Log.DebugContext(ctx, "cannot remove the resource slices of a driver that is gone", "driver", driver, "err", err)
 		return false
 	}
-	d.cfg.Log.InfoContext(ctx, "resource slices of a driver that has gone removed", "driver", driver)
+	d.cfg.Log.InfoContext(ctx, "removed the resource slices of a driver that is gone", "driver", driver)
 	d.mu.Lock()
 	delete(d.lostAt, driver)
 	d.mu.Unlock()

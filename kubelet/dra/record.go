@@ -100,7 +100,7 @@ func (c *claim) checkConflict(want *claim) error {
 	case c.UID == want.UID && slices.Equal(c.Allocated, want.Allocated):
 		return nil
 	case c.UID == want.UID:
-		return fmt.Errorf("ResourceClaim %s is still prepared with the devices that it had before", c.Name)
+		return fmt.Errorf("ResourceClaim %s is still prepared with its previous devices", c.Name)
 	case c.Namespace == want.Namespace && c.Name == want.Name:
 		return fmt.Errorf("old ResourceClaim with same name %s and different UID %s still exists", c.Name, c.UID)
 	}

@@ -97,7 +97,7 @@ func (a *imageAccess) loadRecord() error {
 
 func (a *imageAccess) saveLocked() error {
 	if err := atomicfile.MkdirAll(filepath.Dir(a.path), 0o750); err != nil {
-		return fmt.Errorf("make directory: %w", err)
+		return fmt.Errorf("create directory: %w", err)
 	}
 	// Without the sync a power failure could leave an empty file, and all private
 	// images would be free for every pod.

@@ -81,7 +81,7 @@ func New(cfg Config) *Initiator {
 // be repeated.
 func (i *Initiator) Attach(ctx context.Context, pod types.UID, volume string, d Disk) (string, error) {
 	if _, err := exec.LookPath("iscsiadm"); err != nil {
-		return "", errors.New("this node has no program iscsiadm: install open-iscsi (Debian, Ubuntu) or iscsi-initiator-utils")
+		return "", errors.New("iscsiadm is not installed on this node: install open-iscsi (Debian, Ubuntu) or iscsi-initiator-utils")
 	}
 	d.Portals = slices.Clone(d.Portals)
 	for n, p := range d.Portals {
@@ -158,7 +158,7 @@ func (i *Initiator) connectDisk(ctx context.Context, volume string, d Disk, sess
 		return "", errors.Join(append(failed, err)...)
 	}
 	if err := errors.Join(failed...); err != nil { // one way of several is enough
-		i.cfg.Log.WarnContext(ctx, "not all ways to an iSCSI disk work", "target", d.IQN, "err", err)
+		i.cfg.Log.WarnContext(ctx, "some paths to an iSCSI disk are down", "target", d.IQN, "err", err)
 	}
 	return device, nil
 }

@@ -98,7 +98,7 @@ func (i *Initiator) removeDisks(ctx context.Context, sessions map[string]session
 	for _, name := range disks {
 		if over := i.findMultipath(name); over != "" {
 			if out, err := exec.CommandContext(ctx, "multipath", "-f", "/dev/"+over).CombinedOutput(); err != nil {
-				return fmt.Errorf("take away %s: %w: %s", over, err, out)
+				return fmt.Errorf("remove %s: %w: %s", over, err, out)
 			}
 		}
 	}
@@ -108,7 +108,7 @@ func (i *Initiator) removeDisks(ctx context.Context, sessions map[string]session
 		}
 		path := filepath.Join(i.cfg.Sys, "block", name, "device/delete")
 		if err := os.WriteFile(path, []byte("1"), 0o200); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("take away %s: %w", name, err)
+			return fmt.Errorf("remove %s: %w", name, err)
 		}
 	}
 	return nil

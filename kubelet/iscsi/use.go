@@ -59,7 +59,7 @@ func (i *Initiator) checkLogin(path string, d *Disk, sessions map[string]session
 	for at, u := range all {
 		shared := u.IQN == d.IQN && slices.ContainsFunc(u.Portals, func(p string) bool { return sessions[p] != session{} })
 		if shared && at != path && u.Login != login {
-			return false, fmt.Errorf("another pod of this node is logged in to %s, by another initiator or password", d.IQN)
+			return false, fmt.Errorf("another pod on this node is logged in to %s with a different initiator or password", d.IQN)
 		}
 		repeated = repeated || shared && at == path
 	}
@@ -87,7 +87,7 @@ func (i *Initiator) planUse(volume string, d *Disk, sessions map[string]session)
 
 func writeUse(path string, u *use) error {
 	if err := atomicfile.MkdirAll(filepath.Dir(path), 0o750); err != nil {
-		return fmt.Errorf("make directory of disks: %w", err)
+		return fmt.Errorf("create directory of disks: %w", err)
 	}
 	if err := statefile.Write(path, u, statefile.Synced); err != nil {
 		return fmt.Errorf("write record of disk: %w", err)

@@ -62,7 +62,7 @@ func (p *cpuPolicy) setOptions(options map[string]string) error {
 	}
 	for name, value := range options {
 		if known[name] == nil {
-			return fmt.Errorf("%s: no such option, or one that is alpha", name)
+			return fmt.Errorf("%s: unknown or alpha option", name)
 		}
 		var err error
 		if *known[name], err = strconv.ParseBool(value); err != nil {
@@ -70,7 +70,7 @@ func (p *cpuPolicy) setOptions(options map[string]string) error {
 		}
 	}
 	if p.alignByCache && p.spreadOverNodes {
-		return errors.New("prefer-align-cpus-by-uncorecache and distribute-cpus-across-numa exclude each other")
+		return errors.New("prefer-align-cpus-by-uncorecache and distribute-cpus-across-numa are mutually exclusive")
 	}
 	return nil
 }

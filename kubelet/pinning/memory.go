@@ -51,7 +51,7 @@ func newMemoryPolicy(cfg Config) (*memoryPolicy, error) {
 	p.resources = slices.Sorted(maps.Keys(reserved))
 	for _, name := range p.resources { // or the scheduler would count on memory that no node has
 		if want := cfg.Reserved[name]; reserved[name] != want.Value() {
-			return nil, fmt.Errorf("reservedMemory: it has %s of %s in all, and must have %s: the sum of kubeReserved, systemReserved and evictionHard",
+			return nil, fmt.Errorf("reservedMemory: it reserves %s of %s in total, but must reserve %s: the sum of kubeReserved, systemReserved and evictionHard",
 				resource.NewQuantity(reserved[name], resource.BinarySI), name, &want)
 		}
 	}

@@ -147,12 +147,12 @@ func TestNoCPUIsGivenTwiceAndNoneThatIsFreeIsWithheld(t *testing.T) {
 func TestBadSettingsAreRefusedByName(t *testing.T) {
 	gib := corev1.ResourceList{"memory": resource.MustParse("1Gi")}
 	for want, s := range map[string]settings{
-		"cpuManagerPolicy: \"Static\"":      {CPU: "Static"},
-		"static needs reservedSystemCPUs":   {CPU: "static"},
-		"16 is not among":                   {ReservedCPUs: "16"},
-		"align-by-socket: no such option":   {CPU: "static", Options: map[string]string{"align-by-socket": "true"}},
-		"NUMA node 2 does not have 1Gi":     {Memory: "Static", ReservedMemory: map[int]corev1.ResourceList{2: gib}},
-		"0 of memory in all, and must have": {Memory: "Static", Reserved: gib},
+		"cpuManagerPolicy: \"Static\"":             {CPU: "Static"},
+		"static needs reservedSystemCPUs":          {CPU: "static"},
+		"16 is not among":                          {ReservedCPUs: "16"},
+		"align-by-socket: unknown or alpha option": {CPU: "static", Options: map[string]string{"align-by-socket": "true"}},
+		"NUMA node 2 does not have 1Gi":            {Memory: "Static", ReservedMemory: map[int]corev1.ResourceList{2: gib}},
+		"0 of memory in total, but must reserve":   {Memory: "Static", Reserved: gib},
 	} {
 		if _, _, err := s.open(""); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)

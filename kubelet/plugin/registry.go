@@ -37,7 +37,7 @@ const registerTimeout = 10 * time.Second
 // Why a [Session] is ended, unless the kubelet stops: the cause of its context.
 var (
 	ErrGone     = errors.New("the plugin's socket was removed")
-	ErrReplaced = errors.New("the plugin's socket was made anew")
+	ErrReplaced = errors.New("the plugin's socket was recreated")
 )
 
 // Plugin is what a plugin says about itself.
@@ -77,7 +77,7 @@ type watchedSocket struct {
 func (r Registry) Run(ctx context.Context) error {
 	dir := filepath.Join(r.RootDir, "plugins_registry")
 	if err := os.MkdirAll(dir, 0o750); err != nil {
-		return fmt.Errorf("make plugin registry: %w", err)
+		return fmt.Errorf("create plugin registry: %w", err)
 	}
 	w, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -90,7 +90,7 @@ func (r Registry) Run(ctx context.Context) error {
 	for {
 		var retry <-chan time.Time
 		if sockets, err := listSockets(dir, w); err != nil {
-			r.Log.WarnContext(ctx, "plugin registry not read", "err", err)
+			r.Log.WarnContext(ctx, "cannot read the plugin registry", "err", err)
 			retry = time.After(registerRetryMax)
 		} else {
 			endSessions(watched, sockets)
@@ -108,7 +108,7 @@ func (r Registry) Run(ctx context.Context) error {
 		case <-w.Events:
 		case <-retry:
 		case err := <-w.Errors:
-			r.Log.WarnContext(ctx, "plugin registry not watched", "err", err)
+			r.Log.WarnContext(ctx, "cannot watch the plugin registry", "err", err)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func (r Registry) keepRegistered(ctx context.Context, socket string) {
 			session(ctx)
 		} else if ctx.Err() == nil && err.Error() != last {
 			last = err.Error()
-			r.Log.WarnContext(ctx, "plugin not registered", "socket", socket, "err", err)
+			r.Log.WarnContext(ctx, "cannot register plugin", "socket", socket, "err", err)
 		}
 		if pause.Wait(ctx) != nil {
 			return
@@ -187,7 +187,7 @@ func (r Registry) registerPlugin(ctx context.Context, socket string) (Session, e
 	client := registration.NewRegistrationClient(conn)
 	info, err := client.GetInfo(call, &registration.InfoRequest{})
 	if err != nil {
-		return nil, fmt.Errorf("ask plugin who it is: %w", err)
+		return nil, fmt.Errorf("get plugin info: %w", err)
 	}
 	session, err := r.callHandler(call, info, socket)
 	result := &registration.RegistrationStatus{PluginRegistered: err == nil}
@@ -199,7 +199,7 @@ func (r Registry) registerPlugin(ctx context.Context, socket string) (Session, e
 	tell, cancelTell := context.WithTimeout(ctx, registerTimeout) // however little time is left: a plugin may wait for it
 	defer cancelTell()
 	if _, tellErr := client.NotifyRegistrationStatus(tell, result); tellErr != nil {
-		r.Log.DebugContext(ctx, "plugin not told how its registration ended", "name", info.Name, "err", tellErr)
+		r.Log.DebugContext(ctx, "cannot notify the plugin of its registration status", "name", info.Name, "err", tellErr)
 	}
 	return session, err
 }
@@ -209,7 +209,7 @@ func (r Registry) callHandler(ctx context.Context, info *registration.PluginInfo
 	handler := r.Handlers[info.Type]
 	switch {
 	case handler == nil:
-		return nil, fmt.Errorf("plugins of type %q are not known", info.Type)
+		return nil, fmt.Errorf("unknown plugin type %q", info.Type)
 	case info.Name == "":
 		return nil, errors.New("the plugin has no name")
 	}

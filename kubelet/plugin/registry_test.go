@@ -75,7 +75,7 @@ func TestASessionLastsAsLongAsItsSocket(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if got := <-stranger.refusal; got != `plugins of type "Other" are not known` {
+	if got := <-stranger.refusal; got != `unknown plugin type "Other"` {
 		t.Errorf("a plugin of another type is told %q", got)
 	}
 	socket := filepath.Join(dir, "vendor", "socket")

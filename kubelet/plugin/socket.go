@@ -41,14 +41,14 @@ func DescribeFailure(call string, err error) error {
 // process's user can connect, whoever has made the directory. A socket of an earlier run is replaced.
 func Serve(ctx context.Context, socket string, register func(grpc.ServiceRegistrar)) error {
 	if err := os.MkdirAll(filepath.Dir(socket), 0o750); err != nil {
-		return fmt.Errorf("make directory of socket: %w", err)
+		return fmt.Errorf("create directory of socket: %w", err)
 	}
 	if err := os.Remove(socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("remove old socket: %w", err)
 	}
 	l, err := (&net.ListenConfig{Control: restrictToOwner}).Listen(context.WithoutCancel(ctx), "unix", socket)
 	if err != nil {
-		return fmt.Errorf("make socket: %w", err)
+		return fmt.Errorf("create socket: %w", err)
 	}
 	s := grpc.NewServer(grpc.WaitForHandlers(true))
 	register(s)

@@ -102,7 +102,7 @@ func (s *Writer) Run(ctx context.Context) {
 					return
 				}
 				if err := s.writeStatus(ctx, uid); err != nil && ctx.Err() == nil && !s.forgetIfGone(uid) {
-					s.log.Log(ctx, s.logLevelFor(uid, err), "pod status not written", "uid", string(uid), "err", err)
+					s.log.Log(ctx, s.logLevelFor(uid, err), "cannot write pod status", "uid", string(uid), "err", err)
 					s.queue.AddRateLimited(uid)
 				} else {
 					s.queue.Forget(uid)
@@ -230,7 +230,7 @@ func (s *Writer) patchStatus(ctx context.Context, live *corev1.Pod, status *core
 	}
 	patch, err := strategicpatch.CreateTwoWayMergePatch(before, after, corev1.Pod{})
 	if err != nil {
-		return nil, fmt.Errorf("make status patch: %w", err)
+		return nil, fmt.Errorf("create status patch: %w", err)
 	}
 	updated, err := s.client.CoreV1().Pods(live.Namespace).Patch(ctx, live.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 	if err != nil {

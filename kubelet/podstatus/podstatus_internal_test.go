@@ -98,7 +98,7 @@ func TestARefusalIsToldWhenItStaysAndNotForAPodThatHasGone(t *testing.T) {
 			goruntime.Gosched() // until it is forgotten
 		}
 		out.mu.Lock()
-		told := strings.Count(out.buf.String(), "pod status not written")
+		told := strings.Count(out.buf.String(), "cannot write pod status")
 		out.mu.Unlock()
 		if want := map[bool]int{true: 0, false: 1}[gone]; told != want {
 			t.Errorf("gone %v: told %d times, want %d", gone, told, want)

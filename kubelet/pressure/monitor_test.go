@@ -27,7 +27,7 @@ func TestThresholdsComeFromTheConfiguration(t *testing.T) {
 		`{evictionHard: {pid.available: 5%, nodefs.available: 100%, containerfs.available: 5%}}`:             "pid.available",
 		`{evictionHard: {memory.available: 0%, imagefs.inodesFree: 0%}, mergeDefaultEvictionSettings: true}`: "nodefs.available nodefs.inodesFree imagefs.available",
 		`{evictionSoft: {memory.available: 1Gi}}`:                                                            "evictionSoftGracePeriod: memory.available needs a period such as 1m30s",
-		`{evictionMinimumReclaim: {memory.available: a lot}}`:                                                `evictionMinimumReclaim: eviction threshold memory.available: "a lot" is no amount`,
+		`{evictionMinimumReclaim: {memory.available: a lot}}`:                                                `evictionMinimumReclaim: eviction threshold memory.available: "a lot" is not a quantity`,
 	} {
 		all, err := listThresholds(t, settings)
 		var got []string

@@ -98,13 +98,13 @@ func Parse(in map[string]string) ([]Threshold, error) {
 		if share, ok := strings.CutSuffix(value, "%"); ok {
 			p, err := strconv.ParseFloat(share, 64)
 			if err != nil || p < 0 || p > 100 {
-				return nil, fmt.Errorf("eviction threshold %s: %q is no percentage", name, value)
+				return nil, fmt.Errorf("eviction threshold %s: %q is not a percentage", name, value)
 			}
 			t.Percent = p
 		} else {
 			q, err := resource.ParseQuantity(value)
 			if err != nil || q.Sign() < 0 {
-				return nil, fmt.Errorf("eviction threshold %s: %q is no amount", name, value)
+				return nil, fmt.Errorf("eviction threshold %s: %q is not a quantity", name, value)
 			}
 			t.Amount = q.Value()
 		}

@@ -74,7 +74,7 @@ func makeJournalArgs(q url.Values) ([]string, error) {
 		}
 		t, err := time.Parse(time.RFC3339, q.Get(p[0]))
 		if err != nil {
-			return nil, fmt.Errorf("%s: want a time as in RFC 3339", p[0])
+			return nil, fmt.Errorf("%s: want an RFC 3339 time", p[0])
 		}
 		args, times = append(args, fmt.Sprintf("%s=@%d", p[1], t.Unix())), append(times, t)
 	}

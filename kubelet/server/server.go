@@ -270,7 +270,7 @@ func (s *Server) serveImageImport(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if s.cfg.ImportImages == nil {
-		http.Error(w, "this node's container runtime takes no images by hand", http.StatusNotImplemented)
+		http.Error(w, "this node's container runtime does not support importing images", http.StatusNotImplemented)
 		return
 	}
 	names, err := s.cfg.ImportImages(r.Context(), r.Body)

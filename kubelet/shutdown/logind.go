@@ -84,7 +84,7 @@ func (i Inhibitor) Run(ctx context.Context) error {
 func (i Inhibitor) holdUntilShutdown(ctx context.Context, bus *dbus.Conn, signals <-chan *dbus.Signal, begun bool) error {
 	if !begun { // else logind gives no lock
 		var lock dbus.UnixFD
-		err := callMethod(ctx, bus.Object(logindName, logindPath), logindInterface+".Inhibit", "shutdown", "skein", "pods need time to end", "delay").Store(&lock)
+		err := callMethod(ctx, bus.Object(logindName, logindPath), logindInterface+".Inhibit", "shutdown", "skein", "pods need time to terminate", "delay").Store(&lock)
 		if err != nil {
 			return fmt.Errorf("take logind's inhibitor lock: %w", err)
 		}
@@ -111,7 +111,7 @@ func waitForSignal(ctx context.Context, bus *dbus.Conn, signals <-chan *dbus.Sig
 			return nil
 		}
 	}
-	return errors.New("the system bus has gone")
+	return errors.New("lost the connection to the system bus")
 }
 
 // raiseDelay has logind wait for as long as the Delay, if it would not.
@@ -130,7 +130,7 @@ func (i Inhibitor) raiseDelay(ctx context.Context, bus *dbus.Conn) error {
 	}
 	systemd := bus.Object("org.freedesktop.systemd1", "/org/freedesktop/systemd1")
 	if err := callMethod(ctx, systemd, "org.freedesktop.systemd1.Manager.KillUnit", "systemd-logind.service", "main", int32(syscall.SIGHUP)).Err; err != nil {
-		return fmt.Errorf("have logind read its settings: %w", err)
+		return fmt.Errorf("reload logind's settings: %w", err)
 	}
 	pause := backoff.New(50*time.Millisecond, 2*time.Second)
 	for pause.Current() < 2*time.Second && pause.Wait(ctx) == nil {
@@ -138,7 +138,7 @@ func (i Inhibitor) raiseDelay(ctx context.Context, bus *dbus.Conn) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("logind waits only %v of %v, in spite of %s", time.Duration(micros)*time.Microsecond, i.Delay, path)
+	return fmt.Errorf("logind waits only %v of %v, despite %s", time.Duration(micros)*time.Microsecond, i.Delay, path)
 }
 
 func callMethod(ctx context.Context, object dbus.BusObject, method string, args ...any) *dbus.Call {

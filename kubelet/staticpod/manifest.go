@@ -64,7 +64,7 @@ func (s *Source) completePod(pod *corev1.Pod, uid types.UID, origin string) erro
 	case pod.Name == "":
 		return errors.New("it needs a name")
 	case isControlPlane(pod):
-		return errors.New("it is of another cluster's control plane, and a peer has its own")
+		return errors.New("it belongs to another cluster's control plane, and a peer has its own")
 	case what != "":
 		return fmt.Errorf("a static pod cannot refer to %s", what)
 	}

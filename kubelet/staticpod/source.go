@@ -123,7 +123,7 @@ func (s *Source) FetchURL(ctx context.Context) (Manifests, error) {
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.URL, nil)
 	if err != nil {
-		return nil, errors.New("it is no URL")
+		return nil, errors.New("it is not a URL")
 	}
 	for name, values := range s.Header {
 		req.Header[http.CanonicalHeaderKey(name)] = values

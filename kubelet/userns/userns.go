@@ -105,7 +105,7 @@ func (r *Ranges) chooseLocked(uid types.UID) (uint32, error) {
 			return first, nil
 		}
 	}
-	return 0, errors.New("no ids are left for another user namespace")
+	return 0, errors.New("no IDs are left for another user namespace")
 }
 
 // writeFirstID writes the file in one step. It is not synced:

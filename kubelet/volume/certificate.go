@@ -210,7 +210,7 @@ func newKey(kind string) (keyPEM, request []byte, err error) {
 		err = errors.New("unknown key type")
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("make key of type %q: %w", kind, err)
+		return nil, nil, fmt.Errorf("create key of type %q: %w", kind, err)
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {

@@ -126,7 +126,7 @@ func (s *Set) registerVolumeUse(pod *corev1.Pod, pv *corev1.PersistentVolume, ki
 	if shared && slices.Equal(pv.Spec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}) {
 		return "", true, errors.New("volume uses the ReadWriteOncePod access mode and is already in use by another pod")
 	}
-	return dir, shared, wrapError("make directory", os.MkdirAll(dir, 0o750))
+	return dir, shared, wrapError("create directory", os.MkdirAll(dir, 0o750))
 }
 
 // ensureBlockDevice provides a persistent volume as a raw block device.
@@ -209,7 +209,7 @@ func (s *Set) applyFSGroup(ctx context.Context, pod *corev1.Pod, name, path stri
 		return ""
 	}
 	if err := setTreeGroup(path, group); err != nil { // not every file system supports groups
-		s.cfg.Log.WarnContext(ctx, "fsGroup not applied to volume", "pod", pod.Namespace+"/"+pod.Name, "volume", name, "err", err)
+		s.cfg.Log.WarnContext(ctx, "cannot apply fsGroup to volume", "pod", pod.Namespace+"/"+pod.Name, "volume", name, "err", err)
 	}
 	return ""
 }

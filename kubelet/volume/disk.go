@@ -29,7 +29,7 @@ type diskMount struct {
 func (s *Set) mountDisk(ctx context.Context, pod *corev1.Pod, m diskMount, find func() (string, error)) (ensuredVolume, error) {
 	v := ensuredVolume{place: Place{Host: m.dir, ReadOnly: m.readOnly}}
 	if err := os.MkdirAll(m.dir, 0o750); err != nil {
-		return v, fmt.Errorf("make directory: %w", err)
+		return v, fmt.Errorf("create directory: %w", err)
 	}
 	mounted, err := isMount(m.dir)
 	if err != nil {

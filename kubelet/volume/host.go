@@ -24,7 +24,7 @@ func (s *Set) makeEmptyDir(pod *corev1.Pod, v *corev1.Volume) (Place, error) {
 		return place, makeWorldWritableDir(dir, fsGroup(pod))
 	case medium == corev1.StorageMediumMemory || isHugePages(medium):
 		if err := os.MkdirAll(dir, 0o750); err != nil {
-			return Place{}, fmt.Errorf("make directory: %w", err)
+			return Place{}, fmt.Errorf("create directory: %w", err)
 		}
 		if mounted, err := isMount(dir); err != nil || mounted {
 			return place, err
@@ -51,10 +51,10 @@ func makeWorldWritableDir(dir string, group *int64) error {
 	parent, name := filepath.Split(dir)
 	temp := filepath.Join(parent, "..new_"+name) // no volume's name has dots
 	if err := os.MkdirAll(parent, 0o750); err != nil {
-		return fmt.Errorf("make directory: %w", err)
+		return fmt.Errorf("create directory: %w", err)
 	}
 	if err := os.Mkdir(temp, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
-		return fmt.Errorf("make directory: %w", err)
+		return fmt.Errorf("create directory: %w", err)
 	}
 	mode := os.FileMode(0o777)
 	if group != nil {
@@ -63,7 +63,7 @@ func makeWorldWritableDir(dir string, group *int64) error {
 	if err := errors.Join(os.Lchown(temp, -1, chownID(group)), os.Chmod(temp, mode)); err != nil {
 		return fmt.Errorf("open directory: %w", err)
 	}
-	return wrapError("make directory", os.Rename(temp, dir))
+	return wrapError("create directory", os.Rename(temp, dir))
 }
 
 // memoryLimit returns the size of an emptyDir in memory: the smallest of its
@@ -130,13 +130,13 @@ func makeHostPath(h *corev1.HostPathVolumeSource) error {
 	}
 	switch *h.Type {
 	case corev1.HostPathDirectoryOrCreate:
-		return wrapError("make directory", os.MkdirAll(h.Path, 0o755))
+		return wrapError("create directory", os.MkdirAll(h.Path, 0o755))
 	case corev1.HostPathFileOrCreate:
 		f, err := os.OpenFile(h.Path, os.O_CREATE|os.O_EXCL, 0o644)
 		if err != nil {
-			return fmt.Errorf("make file: %w", err)
+			return fmt.Errorf("create file: %w", err)
 		}
-		return wrapError("make file", f.Close())
+		return wrapError("create file", f.Close())
 	default:
 		return nil
 	}

@@ -35,7 +35,7 @@ func (s *Set) mountMemory() error {
 		return nil
 	}
 	if err := os.MkdirAll(s.cfg.Memory, 0o700); err != nil {
-		return fmt.Errorf("make directory for secrets: %w", err)
+		return fmt.Errorf("create directory for secrets: %w", err)
 	}
 	mounted, err := isMount(s.cfg.Memory)
 	if err == nil && !mounted {

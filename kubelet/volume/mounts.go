@@ -157,10 +157,10 @@ func makeMountTarget(at string, dir bool) error {
 		return err
 	}
 	if dir {
-		return wrapError("make mount point", os.MkdirAll(at, 0o750))
+		return wrapError("create mount point", os.MkdirAll(at, 0o750))
 	}
 	if err := os.MkdirAll(filepath.Dir(at), 0o750); err != nil {
-		return fmt.Errorf("make mount point: %w", err)
+		return fmt.Errorf("create mount point: %w", err)
 	}
-	return wrapError("make mount point", os.WriteFile(at, nil, 0o640))
+	return wrapError("create mount point", os.WriteFile(at, nil, 0o640))
 }

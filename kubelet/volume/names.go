@@ -59,7 +59,7 @@ func (n visibleNames) makeLinks(dir string) error {
 			}
 		}
 		if err := os.MkdirAll(full, 0o755); err != nil {
-			return fmt.Errorf("make directory %s: %w", d, err)
+			return fmt.Errorf("create directory %s: %w", d, err)
 		}
 	}
 	for name, target := range n.links {
@@ -154,7 +154,7 @@ func MakeMountPoint(volume, below string, dir bool) error {
 		}
 	}
 	if dir {
-		return wrapError("make mount point", r.MkdirAll(below, 0o755))
+		return wrapError("create mount point", r.MkdirAll(below, 0o755))
 	}
-	return wrapError("make mount point", errors.Join(r.MkdirAll(path.Dir(below), 0o755), r.WriteFile(below, nil, 0o644)))
+	return wrapError("create mount point", errors.Join(r.MkdirAll(path.Dir(below), 0o755), r.WriteFile(below, nil, 0o644)))
 }

@@ -24,7 +24,7 @@ const mountTimeout = 2 * time.Minute
 func mountNFS(ctx context.Context, v *corev1.NFSVolumeSource, dir string, options []string, readOnly bool) (Place, error) {
 	place := Place{Host: dir, ReadOnly: v.ReadOnly || readOnly}
 	if err := os.MkdirAll(dir, 0o750); err != nil {
-		return Place{}, fmt.Errorf("make directory: %w", err)
+		return Place{}, fmt.Errorf("create directory: %w", err)
 	}
 	if mounted, err := isMount(dir); err != nil || mounted {
 		return place, err
@@ -72,7 +72,7 @@ func runMount(ctx context.Context, kind, source, dir string, options []string) e
 	}
 	err = fmt.Errorf("mount failed: %w\nMounting command: mount\nMounting arguments: %s\nOutput: %s", err, strings.Join(args, " "), out)
 	if !hasMountHelper(kind) {
-		return fmt.Errorf("this node has no program mount.%s: install nfs-common (Debian, Ubuntu) or nfs-utils: %w", kind, err)
+		return fmt.Errorf("mount.%s is not installed on this node: install nfs-common (Debian, Ubuntu) or nfs-utils: %w", kind, err)
 	}
 	return err
 }

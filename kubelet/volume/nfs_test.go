@@ -79,7 +79,7 @@ func TestAMissingMountProgramIsNamed(t *testing.T) {
 	withPrograms(t, map[string]string{"mount": "echo bad option; exit 32"})
 	s, _ := open(t, &cluster{})
 	_, err := s.Ensure(t.Context(), pod(corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: "files", Path: "/"}}))
-	if err == nil || !strings.Contains(err.Error(), "this node has no program mount.nfs: install nfs-common") || !strings.Contains(err.Error(), "bad option") {
+	if err == nil || !strings.Contains(err.Error(), "mount.nfs is not installed on this node: install nfs-common") || !strings.Contains(err.Error(), "bad option") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -61,7 +61,7 @@ func makeDirsInVolume(root, path string) error {
 			err = r.Chmod(made, mode) // Mkdir applies the umask
 		}
 		if err != nil {
-			return fmt.Errorf("make %q in the volume: %w", made, err)
+			return fmt.Errorf("create %q in the volume: %w", made, err)
 		}
 	}
 	return nil

@@ -98,7 +98,7 @@ func addGroupRead(m os.FileMode, group *int64) os.FileMode {
 func writeSet(dir string, f files, group *int64) (string, error) {
 	set, err := os.MkdirTemp(dir, "..set_")
 	if err != nil {
-		return "", fmt.Errorf("make set of files: %w", err)
+		return "", fmt.Errorf("create set of files: %w", err)
 	}
 	if err := writeFiles(set, f, group); err != nil {
 		return "", errors.Join(err, os.RemoveAll(set))
@@ -114,7 +114,7 @@ func writeFiles(set string, f files, group *int64) error {
 	for _, p := range slices.Sorted(maps.Keys(f)) {
 		full := filepath.Join(set, p)
 		if err := os.MkdirAll(filepath.Dir(full), 0o755); err != nil {
-			return fmt.Errorf("make directory of %s: %w", p, err)
+			return fmt.Errorf("create directory of %s: %w", p, err)
 		}
 		if err := os.WriteFile(full, f[p].data, 0o600); err != nil {
 			return fmt.Errorf("write %s: %w", p, err)

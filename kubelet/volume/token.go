@@ -74,7 +74,7 @@ func (s *Set) ensureToken(ctx context.Context, pod *corev1.Pod, volume string, p
 	r, err := s.cfg.Objects.Token(ctx, pod.Namespace, key.account, req)
 	if err != nil {
 		if now.Before(have.expires) {
-			s.cfg.Log.WarnContext(ctx, "token not renewed, keeping the old one", "pod", pod.Namespace+"/"+pod.Name, "err", err)
+			s.cfg.Log.WarnContext(ctx, "cannot renew token, keeping the old one", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 			return have.value, now.Add(time.Minute), nil
 		}
 		return nil, time.Time{}, fmt.Errorf("fetch token: %w", err)

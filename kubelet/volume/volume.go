@@ -312,10 +312,10 @@ func (s *Set) makeFilesDir(pod *corev1.Pod, dir string) error {
 	}
 	// The pod's own directory comes first: Pods lists it, so the rest is cleaned up.
 	if err := errors.Join(os.MkdirAll(s.PodDir(pod.UID), 0o750), os.MkdirAll(dir, 0o750)); err != nil {
-		return fmt.Errorf("make volume: %w", err)
+		return fmt.Errorf("create volume: %w", err)
 	}
 	// MkdirAll applies the umask, but containers may run as any user.
-	return wrapError("make volume", os.Chmod(dir, 0o777|os.ModeSticky))
+	return wrapError("create volume", os.Chmod(dir, 0o777|os.ModeSticky))
 }
 
 func fsGroup(pod *corev1.Pod) *int64 {

@@ -103,7 +103,7 @@ func (v Voters) explainServer(s Server, voters int) string {
 	m, known := v.findMember(s.ID)
 	switch {
 	case s.Voter && m.Dead:
-		return "yes, nobody can replace it"
+		return "yes, no other peer can replace it"
 	case s.Voter:
 		return "yes"
 	case m.Leaving:

@@ -47,7 +47,7 @@ func TestThreeClustersShareAServiceAndADeployment(t *testing.T) {
 		token := m.run(t, "link", "token", "north", "--pods", listPodRanges(2))
 		t.Cleanup(func() { m.run(t, "link", "remove", "north") })
 		add := []string{"link", "add", m.name, "--token-file", "-", "--pods"}
-		if _, err := north.feed(token, append(add, listPodRanges(7))...); err == nil || !strings.Contains(err.Error(), "would have") {
+		if _, err := north.feed(token, append(add, listPodRanges(7))...); err == nil || !strings.Contains(err.Error(), "would route") {
 			t.Fatalf("a token for other ranges than the administrator names: %v", err)
 		}
 		if _, err := north.feed(token, append(add, listPodRanges(number))...); err != nil {

@@ -72,7 +72,7 @@ func TestADayOnWhichTheLastVoterIsAboutToBeReset(t *testing.T) {
 	kubectl(t, "create", "configmap", "precious")
 
 	skein(t, on(other, "stop")...)
-	wantWords(t, refused(t, on(voter, "reset", "--yes")...), "nothing was removed", other.Name+" could never change anything again")
+	wantWords(t, refused(t, on(voter, "reset", "--yes")...), "nothing was removed", other.Name+" would lose quorum permanently")
 	skein(t, "lab", "start", other.Name)
 
 	skein(t, on(voter, "reset", "--yes")...)

@@ -17,7 +17,7 @@ func TestAJoinThatAFirewallWouldBreakIsRefusedBeforeAnythingIsStored(t *testing.
 	join := joinArgs(t, p, "p1")
 
 	skein(t, on("nft", "add table inet ufw; add chain inet ufw input { type filter hook input priority 0; }; add rule inet ufw input tcp dport 10250 drop")...)
-	wantWords(t, refused(t, join...), "p1 says: p3 cannot be reached at "+p.Address+":10250/tcp: open it in its firewall")
+	wantWords(t, refused(t, join...), "p1 reports: p3 cannot be reached at "+p.Address+":10250/tcp: open it in its firewall")
 	entries, err := os.ReadDir(p.Dir)
 	if err != nil && !os.IsNotExist(err) {
 		t.Fatal(err)

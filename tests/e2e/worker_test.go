@@ -71,7 +71,7 @@ func TestAWorkerRunsPodsWhateverBecomesOfThePeerItReadsFrom(t *testing.T) {
 
 	home := "p1" // unless the worker's log says otherwise
 	for line := range strings.Lines(skein(t, "lab", "exec", "w1", "--", "cat", ofLab(t, "w1").Dir+"/skein.log")) {
-		if _, name, ok := strings.Cut(line, "from now on\" component=membership peer="); ok {
+		if _, name, ok := strings.Cut(line, "through this full peer\" component=membership peer="); ok {
 			home = strings.TrimSpace(name)
 		}
 	}

@@ -135,7 +135,7 @@ func TestDisksThatFailAreNamedWhenNothingCanBeWritten(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		_, err := s.Propose(ctx, store.Txn{Ops: []store.Op{{Key: "/k", Value: []byte("w")}}})
-		if !errors.Is(err, store.ErrUnknown) || !strings.Contains(err.Error(), "the disk of p0 fails") || !errors.Is(s.CheckDisk(), syscall.EIO) {
+		if !errors.Is(err, store.ErrUnknown) || !strings.Contains(err.Error(), "the disk of p0 is failing") || !errors.Is(s.CheckDisk(), syscall.EIO) {
 			t.Errorf("write: %v; check: %v", err, s.CheckDisk())
 		}
 		m.peers[0].drive.failWith(nil)

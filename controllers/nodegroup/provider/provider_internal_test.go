@@ -91,7 +91,7 @@ func TestOnlyWhatTheAdministratorHasPutThereIsRun(t *testing.T) {
 	}
 	for _, open := range []string{program, dir} {
 		must(t, os.Chmod(open, 0o777))
-		expectError(t, find("rack"), "others than root may write")
+		expectError(t, find("rack"), "is writable by users other than root")
 		must(t, os.Chmod(open, 0o700))
 	}
 	must(t, os.WriteFile(program+".yaml", []byte("address: localhost:1"), 0o600))

@@ -64,11 +64,11 @@ func Bind(ctx context.Context, dataDir string, e *engine.Engine, log *slog.Logge
 	var got []string
 	for _, d := range listAgentDirs(dataDir, e) {
 		if d.ceded {
-			log.InfoContext(ctx, "directory is left to the machine's own containerd", "directory", d.wellKnown)
+			log.InfoContext(ctx, "leaving the directory to the machine's own containerd", "directory", d.wellKnown)
 			continue
 		}
 		if err := d.bindDir(); err != nil {
-			log.WarnContext(ctx, "agents that expect this directory find another one", "directory", d.wellKnown, "is", d.own, "err", err)
+			log.WarnContext(ctx, "cannot mount the directory where agents expect it", "directory", d.wellKnown, "is", d.own, "err", err)
 			got = append(got, d.own)
 			continue
 		}
@@ -80,7 +80,7 @@ func Bind(ctx context.Context, dataDir string, e *engine.Engine, log *slog.Logge
 var (
 	errTaken   = errors.New("pods of another program have volumes there")
 	errInUse   = errors.New("another program has files there")
-	errMounted = errors.New("pods have volumes below the other; it is bound when the machine has started anew")
+	errMounted = errors.New("pods have volumes mounted under Skein's directory; it will be bound after the next reboot")
 )
 
 // bindDir mounts the directory at its well-known name, unless that was done before. Its
@@ -90,7 +90,7 @@ func (d agentDir) bindDir() error {
 	own, at := d.own, d.wellKnown
 	for _, dir := range []string{own, at} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return fmt.Errorf("make directory: %w", err)
+			return fmt.Errorf("create directory: %w", err)
 		}
 	}
 	if bound, err := datadir.IsSameFile(own, at); err != nil || bound {
@@ -169,7 +169,7 @@ func (d agentDir) handOver() error {
 		err = unix.Rename(d.own, aside) // unlike os.Rename it replaces an empty directory
 	}
 	if err != nil {
-		return fmt.Errorf("leave %s to the containerd that uses it (stop that one, then try again): %w", d.wellKnown, err)
+		return fmt.Errorf("%s is in use by another containerd (stop it, then try again): %w", d.wellKnown, err)
 	}
 	return nil
 }

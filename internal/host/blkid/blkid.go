@@ -15,7 +15,7 @@ import (
 )
 
 // ErrUnreliable is returned if the blkid in PATH is not that of util-linux.
-var ErrUnreliable = errors.New("it is not the blkid of util-linux and may take a disk with data for an empty one")
+var ErrUnreliable = errors.New("it is not util-linux's blkid and may mistake a disk with data for an empty one")
 
 const remedy = "install util-linux (on Alpine: `apk add blkid`)"
 

@@ -64,12 +64,12 @@ func endTree(ctx context.Context, root string) error {
 		}
 		for _, pid := range pids {
 			if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
-				return fmt.Errorf("end process %d: %w", pid, err)
+				return fmt.Errorf("kill process %d: %w", pid, err)
 			}
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("end processes in %s: %w", root, ctx.Err())
+			return fmt.Errorf("kill processes in %s: %w", root, ctx.Err())
 		case <-time.After(20 * time.Millisecond):
 		}
 	}

@@ -25,9 +25,9 @@ type Farewell struct {
 func (f *Farewell) String() string {
 	at := f.Since.Local().Format("2006-01-02 15:04")
 	if f.Removed {
-		return "was removed from the mesh, as it found out at " + at
+		return "was removed from the cluster, which it noticed at " + at
 	}
-	return "left the mesh at " + at
+	return "left the cluster at " + at
 }
 
 // WriteFarewell keeps f in the data directory. That a peer left by itself stands, though
@@ -37,7 +37,7 @@ func WriteFarewell(dataDir string, f *Farewell) error {
 		return nil
 	}
 	if err := statefile.Write(filepath.Join(dataDir, GoneFile), f, statefile.Synced|statefile.IfChanged); err != nil {
-		return fmt.Errorf("write down that the peer has left: %w", err)
+		return fmt.Errorf("record that the peer has left: %w", err)
 	}
 	return nil
 }
@@ -46,7 +46,7 @@ func WriteFarewell(dataDir string, f *Farewell) error {
 func ExplainGone(f *Farewell, name member.Name) error {
 	return parts.Fatal(hint.Add(
 		fmt.Errorf("peer %s %s", name, f),
-		"`skein join` removes what is left of it here and lets the machine in anew; `skein reset --yes` only removes it",
+		"`skein join` removes its remaining data and joins the machine again; `skein reset --yes` only removes the data",
 	))
 }
 
@@ -59,7 +59,7 @@ func ReadFarewell(dataDir string) (*Farewell, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read whether the peer has left: %w", err)
+		return nil, fmt.Errorf("check whether the peer has left: %w", err)
 	}
 	return f, nil
 }

@@ -16,7 +16,7 @@ import (
 // pods, and may be a disk that was mounted there world-readable.
 func MakePrivate(dir string) error {
 	if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make directory: %w", err)
+		return fmt.Errorf("create directory: %w", err)
 	}
 	if err := os.Chmod(dir, 0o700); err != nil {
 		return fmt.Errorf("make directory private: %w", err)
@@ -48,7 +48,7 @@ func IsSameFile(a, b string) (bool, error) {
 }
 
 // ErrLocked says that another process takes the peer out of the mesh, or changes its class.
-var ErrLocked = errors.New("another `skein leave`, `reset`, `promote` or `demote` is at work")
+var ErrLocked = errors.New("another `skein leave`, `reset`, `promote` or `demote` is running")
 
 // Lock makes this process the one that takes the peer out of the mesh, or changes its class,
 // until release is called or the process ends.

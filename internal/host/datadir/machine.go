@@ -40,7 +40,7 @@ func (m Machine) Address() string {
 // leads to the machine itself, so that no change of addresses makes it wrong.
 func WriteKubeconfig(c Machine, ca []byte, user string, client identity.Pair) error {
 	if err := atomicfile.MkdirAll(filepath.Dir(c.Kubeconfig), 0o755); err != nil {
-		return fmt.Errorf("make directory of the kubeconfig: %w", err)
+		return fmt.Errorf("create the kubeconfig's directory: %w", err)
 	}
 	return identity.Kubeconfig{
 		CA: ca, User: user, Client: client,

@@ -137,8 +137,8 @@ func checkNoCollision(dataDir string) error {
 		return nil
 	}
 	return hint.Add(
-		fmt.Errorf("data directory %s: it has other files, and a peer would take these for its own: %s", dataDir, strings.Join(taken, ", ")),
-		"take a directory of its own: --data-dir "+filepath.Join(dataDir, "skein"),
+		fmt.Errorf("data directory %s: it contains other files that a peer would mistake for its own: %s", dataDir, strings.Join(taken, ", ")),
+		"use a dedicated directory: --data-dir "+filepath.Join(dataDir, "skein"),
 	)
 }
 

@@ -19,7 +19,7 @@ func CheckNoStore(dataDir string) error {
 		return err
 	}
 	return hint.Add(fmt.Errorf("%s holds the data of a cluster, but %s is missing", dataDir, RecordFile),
-		"put that back to go on with the cluster, or move the directory away to begin anew")
+		"restore that file to keep the cluster, or move the directory away to start over")
 }
 
 // SetRemainsAside makes way for a new peer in a data directory without a record. Keys and a store
@@ -49,7 +49,7 @@ func RemoveUnfinished(dataDir string) error {
 		err = os.RemoveAll(filepath.Join(dataDir, RestoringFile))
 	}
 	if err != nil {
-		return fmt.Errorf("remove what this attempt has made: %w", err)
+		return fmt.Errorf("clean up after this attempt: %w", err)
 	}
 	return nil
 }

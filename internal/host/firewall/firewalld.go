@@ -120,7 +120,7 @@ func (f *firewalld) openZones(ctx context.Context, cfg Config, want needs) error
 		return err
 	}
 	if settings["forward"].Value() != true && settings["target"].Value() != "ACCEPT" {
-		return hint.Add(fmt.Errorf("zone %s of firewalld forwards nothing, so other machines may not reach the pods here", zone),
+		return hint.Add(fmt.Errorf("firewalld zone %s does not allow forwarding, so other machines may not reach the pods here", zone),
 			fmt.Sprintf("run `firewall-cmd --permanent --zone=%s --add-forward && firewall-cmd --reload`", zone))
 	}
 	return nil

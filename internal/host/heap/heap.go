@@ -117,13 +117,13 @@ func releaseMemory(ctx context.Context, log *slog.Logger) {
 	}
 	exe, err := os.Readlink("/proc/self/exe")
 	if err != nil {
-		log.DebugContext(ctx, "cannot find own program", "err", err)
+		log.DebugContext(ctx, "cannot find own binary", "err", err)
 		return
 	}
 	for _, r := range programPages(string(maps), exe) {
 		// They are read again from the file, or its cache, when they are needed.
 		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, r.from, r.to-r.from, unix.MADV_DONTNEED); errno != 0 {
-			log.DebugContext(ctx, "cannot release pages of the program", "err", errno)
+			log.DebugContext(ctx, "cannot release the binary's pages", "err", errno)
 		}
 	}
 }

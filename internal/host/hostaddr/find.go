@@ -85,7 +85,7 @@ func Find(toward ...netip.Addr) ([]netip.Addr, error) {
 	if addrs := chooseAddresses(sources, all); len(addrs) > 0 {
 		return addrs, nil
 	}
-	return nil, errors.New("this machine has no address but loopback: name one with --address")
+	return nil, errors.New("this machine has only a loopback address: specify one with --address")
 }
 
 // OfPeers returns the last known addresses of the other peers.

@@ -27,7 +27,7 @@ const addressPause = 10 * time.Second
 // errAddresses ends the daemon, which the guard starts anew: nearly every part
 // knows the machine's addresses, certificates included, and containers do not
 // mind.
-var errAddresses = errors.New("the machine has other addresses now")
+var errAddresses = errors.New("the machine's addresses have changed")
 
 // Follow runs until ctx ends, or fails when the machine has lost one of the addresses that the peer goes by.
 func Follow(ctx context.Context, c Config) error {

@@ -25,10 +25,10 @@ func CheckSameNetwork(dialed, own netip.Addr, peers []identity.PeerAddress) erro
 			return nil
 		}
 		err = hint.Add(
-			fmt.Errorf("the cluster uses another network than that of %s: %s has the address %s, which this machine reaches through %s and not through %s",
+			fmt.Errorf("the cluster uses a different network than %s: %s has the address %s, which this machine reaches through %s and not through %s",
 				dialed, p.Name, at.Addr(), findLinkWith(source), findLinkWith(own)),
 			fmt.Sprintf("to use the network of %s, run `skein stop` and `skein start --detach --address ADDRESS` on each peer with its address there, and join again; "+
-				"to use the cluster's present network, join with `--address %s`", dialed, source),
+				"to use the cluster's current network, join with `--address %s`", dialed, source),
 		)
 	}
 	return err

@@ -60,7 +60,7 @@ func Prepare(ctx context.Context, c Config) func(context.Context, *os.File) erro
 	limited, cancel := context.WithTimeout(ctx, dataPlaneEndsWithin)
 	defer cancel()
 	if err := cgroups.Kill(limited, c.Cgroup); err != nil {
-		c.Log.WarnContext(ctx, "cannot end the data plane of an earlier daemon", "err", err)
+		c.Log.WarnContext(ctx, "cannot stop the data plane of a previous daemon", "err", err)
 	}
 	logged := rate.NewLimiter(logRate, logBurst)
 	return func(ctx context.Context, channel *os.File) error {
@@ -75,7 +75,7 @@ func Prepare(ctx context.Context, c Config) func(context.Context, *os.File) erro
 		case err := <-ended:
 			return err
 		case <-time.After(dataPlaneEndsWithin):
-			return errors.New("it does not end")
+			return errors.New("it does not exit")
 		}
 	}
 }
@@ -136,7 +136,7 @@ func runDataPlane(ctx context.Context, c Config, channel *os.File, logTo io.Writ
 // returns when the daemon no longer needs it.
 func Serve(ctx context.Context, args []string, logTo io.Writer) error {
 	if len(args) != 2 {
-		return errors.New("the daemon starts this program when it needs it")
+		return errors.New("the daemon starts this process when it needs it")
 	}
 	log, err := parts.NewLogger(logTo, args[1])
 	if err != nil {
@@ -164,7 +164,7 @@ func Serve(ctx context.Context, args []string, logTo io.Writer) error {
 // the same user can read its memory.
 func dropPrivileges() error {
 	if err := errors.Join(syscall.Setgroups(nil), syscall.Setgid(dataPlaneUser), syscall.Setuid(dataPlaneUser)); err != nil {
-		return fmt.Errorf("become user %d: %w", dataPlaneUser, err)
+		return fmt.Errorf("switch to user %d: %w", dataPlaneUser, err)
 	}
 	// That has cleared the signal. Had the daemon died meanwhile, the channel would end the process.
 	if err := errors.Join(unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0), unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0)); err != nil {

@@ -40,7 +40,7 @@ type Config struct {
 func Delegate(c Config) (func(*http.Request) error, error) {
 	clients, err := dynamiccertificates.NewStaticCAContent("clients", c.ClientCA)
 	if err != nil {
-		return nil, fmt.Errorf("read the authority of clients: %w", err)
+		return nil, fmt.Errorf("read the client CA: %w", err)
 	}
 	backoff := wait.Backoff{Duration: 500 * time.Millisecond, Factor: 1.5, Jitter: 0.2, Steps: 5}
 	authn, _, err := authenticatorfactory.DelegatingAuthenticatorConfig{
@@ -79,7 +79,7 @@ func Delegate(c Config) (func(*http.Request) error, error) {
 				refused = fmt.Errorf("user %q may not %s nodes/%s %q: %s", known.User.GetName(), a.GetVerb(), a.GetSubresource(), a.GetName(), reason)
 			}
 			if err != nil {
-				return fmt.Errorf("ask the API for the rights of %s: %w", known.User.GetName(), err)
+				return fmt.Errorf("check the permissions of %s: %w", known.User.GetName(), err)
 			}
 		}
 		return refused

@@ -45,7 +45,7 @@ func LeadLibraryLog(w io.Writer, level string) error {
 	log := slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: l}))
 	klog.SetSlogLogger(log.With("component", "library"))
 	if err := containerdlog.SetLevel("error"); err != nil { // it tells each pull that a registry has not
-		return fmt.Errorf("quiet containerd's client: %w", err)
+		return fmt.Errorf("silence containerd's client: %w", err)
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ const EndWithin = 30 * time.Second
 // ErrEndless says that a part has not ended in time, and may never do. The
 // process must end now: the guard sees nothing wrong with it, and starts
 // another one only then.
-var ErrEndless = errors.New("it does not end")
+var ErrEndless = errors.New("it does not exit")
 
 // Run starts parts in order, each once the one before it is ready, and
 // when ctx ends or a part fails stops them one at a time in reverse order.
@@ -96,7 +96,7 @@ func Run(ctx context.Context, log *slog.Logger, parts []Part) error {
 		select {
 		case err = <-h.done:
 		case <-time.After(EndWithin):
-			log.ErrorContext(ctx, "component does not stop, the process ends without it", "part", h.name, "stacks", allStacks())
+			log.ErrorContext(ctx, "component did not stop, exiting without it", "part", h.name, "stacks", allStacks())
 			err = ErrEndless
 		}
 		if err != nil && !errors.Is(err, context.Canceled) {

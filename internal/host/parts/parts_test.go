@@ -169,7 +169,7 @@ func TestAPartThatDoesNotEndHoldsNobodyForEver(t *testing.T) {
 			{Name: "proxy", Run: func(context.Context) error { <-free; return nil }},
 			{Name: "api", Run: func(context.Context) error { return boom }},
 		})
-		if !errors.Is(err, boom) || !strings.Contains(err.Error(), "proxy: it does not end") {
+		if !errors.Is(err, boom) || !strings.Contains(err.Error(), "proxy: it does not exit") {
 			t.Errorf("got %v, want boom and who hangs", err)
 		}
 		if !slices.Contains(j.lines, "-store") {

@@ -93,7 +93,7 @@ func (r *RoleRunner) startWork(ctx context.Context, f role.Fence) (stop func()) 
 		}
 		r.Log.ErrorContext(ctx, "component of a role failed, resigning the role", "role", f.Role, "epoch", f.Epoch, "err", err)
 		if err := r.Store.Resign(ctx, f.Role, f.Epoch); err != nil {
-			r.Log.WarnContext(ctx, "cannot resign a role, another peer gets it after a timeout", "role", f.Role, "err", err)
+			r.Log.WarnContext(ctx, "cannot resign a role, another peer will get it after a timeout", "role", f.Role, "err", err)
 		}
 	})
 	return func() { cancel(); wg.Wait() }

@@ -98,7 +98,7 @@ type Probe struct {
 // New registers with the informers; it touches nothing else.
 func New(c Config) (*Probe, error) {
 	if c.Name == "" || c.Network == nil || c.Peers == nil || c.View == nil || c.Client == nil || c.Informers == nil {
-		return nil, errors.New("podprobe: Name, Network, Peers, View, Client and Informers are needed")
+		return nil, errors.New("podprobe: Name, Network, Peers, View, Client and Informers are required")
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -129,7 +129,7 @@ func (p *Probe) NotReady(node *corev1.Node) error {
 	case v.AtFault:
 		return errors.New(v.Message)
 	case !p.settled && !component.IsReady(node) && time.Now().Before(p.holdUntil):
-		return errors.New("the traffic of pods is being checked")
+		return errors.New("checking pod traffic")
 	}
 	return nil
 }
@@ -163,7 +163,7 @@ func (p *Probe) Run(ctx context.Context) error {
 			err = watch.watchChanges(ctx, func() { wakeReader(p.changed) })
 		}
 		if err != nil {
-			p.cfg.Log.WarnContext(ctx, "cannot watch the host's network; pods' traffic is checked on a timer only", "err", err)
+			p.cfg.Log.WarnContext(ctx, "cannot watch the host's network; pod traffic is checked only periodically", "err", err)
 		}
 	})
 	for round := 0; ; round++ {
@@ -217,7 +217,7 @@ func (p *Probe) runRound(ctx context.Context, tracker *verdict.Tracker, round in
 	pods, err := openPods(pl)
 	if err != nil {
 		// Without pods nothing is learned. The kubelet reports it if real ones cannot be made either.
-		p.cfg.Log.DebugContext(ctx, "cannot connect the probe of pods' traffic", "err", err)
+		p.cfg.Log.DebugContext(ctx, "cannot set up the pod traffic probe", "err", err)
 		var results []verdict.Result
 		for _, step := range verdict.Steps() {
 			results = append(results, verdict.Result{Step: step, Outcome: verdict.Unknown})
@@ -255,7 +255,7 @@ func (p *Probe) recordResults(ctx context.Context, tracker *verdict.Tracker, res
 	}
 	for _, r := range results {
 		if r.Outcome != verdict.Passed {
-			p.cfg.Log.DebugContext(ctx, "a probe of pods' traffic got no answer", "step", r.Step, "outcome", r.Outcome)
+			p.cfg.Log.DebugContext(ctx, "a pod traffic probe got no answer", "step", r.Step, "outcome", r.Outcome)
 		}
 		tracker.Observe(r, time.Now())
 	}
@@ -269,9 +269,9 @@ func (p *Probe) recordResults(ctx context.Context, tracker *verdict.Tracker, res
 	case before:
 		return
 	case verdict.Verdict{}:
-		p.cfg.Log.InfoContext(ctx, "pods' traffic works again")
+		p.cfg.Log.InfoContext(ctx, "pod traffic works again")
 	default:
-		p.cfg.Log.WarnContext(ctx, "pods' traffic fails", "reason", now.Reason(), "finding", now.Message)
+		p.cfg.Log.WarnContext(ctx, "pod traffic is failing", "reason", now.Reason(), "finding", now.Message)
 	}
 	wakeReader(p.outdated)
 }

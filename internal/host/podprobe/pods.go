@@ -51,7 +51,7 @@ func (p *pods) attachPod(name string, addrs []netip.Addr) (string, error) {
 		return netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}})
 	})
 	if err != nil {
-		return "", fmt.Errorf("make network namespace: %w", err)
+		return "", fmt.Errorf("create network namespace: %w", err)
 	}
 	owner := cni.Owner{Container: name, Interface: "eth0"}
 	p.owners = append(p.owners, owner)

@@ -36,15 +36,15 @@ func AdviseFirewall(c Config, f firewall.Firewall) string {
 	case !f.Found(), !f.FiltersInput && (c.ManageFirewall || c.APIOnly):
 		return ""
 	case c.managesFirewall():
-		return fmt.Sprintf("the firewall (%s) lets in only the cluster's members, pods and Services; for new machines and outside clients of the API, run %s",
+		return fmt.Sprintf("the firewall (%s) allows only the cluster's members, pods and Services; for new machines and external API clients, run %s",
 			f.Name, formatAllowCommands(f, from, ports[:1]))
 	}
 	var steps []string
 	if f.FiltersInput {
-		steps = append(steps, "let the other machines in with "+formatAllowCommands(f, from, ports))
+		steps = append(steps, "allow the other machines with "+formatAllowCommands(f, from, ports))
 	}
 	if !c.APIOnly {
-		steps = append(steps, "let the pods' traffic pass as docs/operate/firewalls.md describes")
+		steps = append(steps, "allow pod traffic as described in docs/operate/firewalls.md")
 	}
 	return fmt.Sprintf("Skein does not manage the firewall (%s) of this machine: %s", f.Name, strings.Join(steps, ", and "))
 }

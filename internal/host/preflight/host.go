@@ -113,7 +113,7 @@ func checkDNSPort(ctx context.Context, c Config) error {
 }
 
 func explainDNSPort(proto string, by process) error {
-	remedy := "have it listen only on the machine's own addresses"
+	remedy := "configure it to listen only on the machine's own addresses"
 	if by.name == "dnsmasq" || by.name == "pihole-FTL" {
 		remedy = fmt.Sprintf("add the lines `bind-dynamic` and `except-interface=%s` to its dnsmasq configuration and restart it", network.LocalLink)
 	}
@@ -151,6 +151,6 @@ func judgeSyncs(dataDir string, times []time.Duration) []string {
 	if median < slowSync {
 		return nil
 	}
-	return []string{fmt.Sprintf("the disk of %s takes %v to sync a write; every change to the cluster waits for that, and so does the election of a leader; "+
+	return []string{fmt.Sprintf("the disk of %s takes %v to sync a write, which delays every change to the cluster and every leader election; "+
 		"put --data-dir on an SSD, or join this machine as a worker", dataDir, median.Round(time.Millisecond))}
 }

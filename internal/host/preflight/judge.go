@@ -71,10 +71,10 @@ const leastDisk = 300 << 20
 func Judge(c Config, m Facts) error {
 	var errs []error
 	if !m.root && !c.APIOnly {
-		return hint.Add(errors.New("a peer needs root: it makes namespaces, cgroups and packet filter rules"), "run it with sudo")
+		return hint.Add(errors.New("a peer needs root: it creates namespaces, cgroups and packet filter rules"), "run it with sudo")
 	}
 	for _, a := range m.absent {
-		errs = append(errs, hint.Add(fmt.Errorf("address %s: this machine does not have it", a), "name one that `ip address` shows"))
+		errs = append(errs, hint.Add(fmt.Errorf("address %s: this machine does not have it", a), "use one that `ip address` shows"))
 	}
 	for len(m.taken) > 0 { // one complaint for each program
 		by := m.taken[0].by
@@ -96,7 +96,7 @@ func Judge(c Config, m Facts) error {
 	}
 	if !m.HasPeer && m.disk.Capacity > 0 && m.disk.Available < leastDisk { // a peer that runs makes room by itself
 		errs = append(errs, hint.Add(
-			fmt.Errorf("the disk of %s is full: %d MiB are left", c.DataDir, m.disk.Available>>20), "make room; a new peer can have another place: --data-dir",
+			fmt.Errorf("the disk of %s is full: %d MiB are left", c.DataDir, m.disk.Available>>20), "free disk space, or give a new peer another location with --data-dir",
 		))
 	}
 	if !m.HasPeer { // one that starts again runs its pods, also without their disk or their names
@@ -112,7 +112,7 @@ func AdviseOn(c Config, m Facts) []string {
 	}
 	var out []string
 	if most := diskNeeded(c, m.disk); most > 0 {
-		out = append(out, fmt.Sprintf("the disk of %s is %d %% full: this node takes no pods until %d MiB more are free, or --eviction-hard says otherwise",
+		out = append(out, fmt.Sprintf("the disk of %s is %d %% full: this node accepts no pods until you free %d MiB or change --eviction-hard",
 			c.DataDir, 100-m.disk.Available*100/m.disk.Capacity, (most-m.disk.Available)>>20+1))
 	}
 	if m.engine != nil {
@@ -126,7 +126,7 @@ func AdviseOn(c Config, m Facts) []string {
 		out = append(out, limits)
 	}
 	if m.kubelet != nil {
-		out = append(out, fmt.Sprintf("%s runs here, too: two clusters that count the same memory and write the same packet filter; %s", m.kubelet, m.kubelet.stopCommand()))
+		out = append(out, fmt.Sprintf("%s also runs here: two clusters would allocate the same memory and write to the same packet filter; %s", m.kubelet, m.kubelet.stopCommand()))
 	}
 	return out
 }

@@ -49,7 +49,7 @@ func TestWhatKeepsAMachineFromBeingAPeerIsSaidWithItsRemedy(t *testing.T) {
 	}{
 		"a good machine": {Facts{root: true, disk: room}, nil},
 		"no root": {Facts{disk: room, taken: []TakenPort{{"6443/tcp", "port", k3s}}}, []string{
-			"a peer needs root: it makes namespaces, cgroups and packet filter rules", "> run it with sudo",
+			"a peer needs root: it creates namespaces, cgroups and packet filter rules", "> run it with sudo",
 		}},
 		"another Kubernetes and a server": {Facts{root: true, disk: room, taken: []TakenPort{
 			{"6443/tcp", "port", k3s}, {"8080/tcp", "guard-port", python}, {"10250/tcp", "node-port", k3s}, {"8472/udp", "", process{}},
@@ -59,11 +59,11 @@ func TestWhatKeepsAMachineFromBeingAPeerIsSaidWithItsRemedy(t *testing.T) {
 			"port 8472/udp: in use by another program", "> stop it",
 		}},
 		"a full disk": {Facts{root: true, disk: pressure.Sample{Available: 7 << 20, Capacity: 100 << 30}}, []string{
-			"the disk of /var/lib/skein is full: 7 MiB are left", "> make room; a new peer can have another place: --data-dir",
+			"the disk of /var/lib/skein is full: 7 MiB are left", "> free disk space, or give a new peer another location with --data-dir",
 		}},
 		"a full disk with a peer that starts again": {Facts{root: true, HasPeer: true, disk: pressure.Sample{Available: 0, Capacity: 100 << 30}}, nil},
 		"an address that is not here": {Facts{root: true, absent: []netip.Addr{netip.MustParseAddr("192.0.2.1")}}, []string{
-			"address 192.0.2.1: this machine does not have it", "> name one that `ip address` shows",
+			"address 192.0.2.1: this machine does not have it", "> use one that `ip address` shows",
 		}},
 	} {
 		if got := told(Judge(c, row.facts)); !slices.Equal(got, row.want) {
@@ -76,7 +76,7 @@ func TestAFullDiskIsAnnouncedByTheThresholdsOfTheNode(t *testing.T) {
 	t.Parallel()
 	c := defaultConfig()
 	m := Facts{disk: pressure.Sample{Available: 12 << 30, Capacity: 100 << 30}}
-	want := "the disk of /var/lib/skein is 88 % full: this node takes no pods until 3073 MiB more are free, or --eviction-hard says otherwise"
+	want := "the disk of /var/lib/skein is 88 % full: this node accepts no pods until you free 3073 MiB or change --eviction-hard"
 	if got := AdviseOn(c, m); !slices.Equal(got, []string{want}) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -90,7 +90,7 @@ func TestAFullDiskIsAnnouncedByTheThresholdsOfTheNode(t *testing.T) {
 	}
 	m.engine = nil
 	m.kubelet = &process{name: "kubelet", pid: 7}
-	if got := AdviseOn(c, m); len(got) != 1 || !strings.HasPrefix(got[0], "kubelet (process 7) runs here, too: ") {
+	if got := AdviseOn(c, m); len(got) != 1 || !strings.HasPrefix(got[0], "kubelet (process 7) also runs here: ") {
 		t.Errorf("beside another kubelet: %q", got)
 	}
 }

@@ -42,7 +42,7 @@ func checkCgroups() error {
 	}
 	if lacks := tree.Lacks("cpu", "memory", "pids"); len(lacks) > 0 {
 		return hint.Add(
-			fmt.Errorf("no mounted cgroup hierarchy offers %s, which limit pods", strings.Join(lacks, ", ")),
+			fmt.Errorf("no mounted cgroup hierarchy offers %s, which pod limits need", strings.Join(lacks, ", ")),
 			"mount them, or boot with `cgroup_enable=memory`; on a Raspberry Pi, append that to the line in /boot/firmware/cmdline.txt",
 		)
 	}

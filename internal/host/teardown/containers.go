@@ -35,7 +35,7 @@ func EndContainers(ctx context.Context, c Config) error {
 		return nil // it started none
 	}
 	if strings.Trim(c.CgroupParent, "/") == "" {
-		return errors.New("cgroup parent is the root: the peer's containers cannot be told from other processes")
+		return errors.New("the cgroup parent is the root cgroup: cannot tell the peer's containers from other processes")
 	}
 	// On a disk that fails the steps for volumes may, too. All is unmounted then all the same.
 	errs := errors.Join(localdisk.ThawAll(c.VolumesDir), stopExternalPods(ctx, c))

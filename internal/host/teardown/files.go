@@ -109,7 +109,7 @@ func DescribeRemains(c Config) string {
 	for i, e := range left {
 		names[i] = fmt.Sprintf("%q", e.Name())
 	}
-	return fmt.Sprintf("left in %s, because Skein did not make it: %s", c.DataDir, JoinSome(names))
+	return fmt.Sprintf("kept in %s, because Skein did not create it: %s", c.DataDir, JoinSome(names))
 }
 
 // RemoveTree removes path and all below it. A directory on which a file system is mounted

@@ -49,7 +49,7 @@ func NoteFound(c Config) (*Found, error) {
 	}
 	err = errors.Join(f.noteEntries(c.DataDir, data), f.noteEntries(c.StateDir, state), f.copyFile(datadir.ConfigPath(c.DataDir)), f.copyFile(c.Kubeconfig))
 	if err != nil {
-		return nil, fmt.Errorf("look for files that were there before: %w", err)
+		return nil, fmt.Errorf("look for pre-existing files: %w", err)
 	}
 	return f, nil
 }
@@ -90,7 +90,7 @@ func (f *Found) RemoveMade() error {
 	}
 	for path, old := range f.replaced {
 		if failed := old.putBack(path); failed != nil {
-			err = errors.Join(err, fmt.Errorf("put %s back: %w", path, failed))
+			err = errors.Join(err, fmt.Errorf("restore %s: %w", path, failed))
 		}
 	}
 	return err

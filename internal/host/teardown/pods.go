@@ -56,10 +56,10 @@ func StopPods(ctx context.Context, c Config, say func(string)) error {
 	progress.Wait()
 	if ctx.Err() != nil {
 		return hint.Add(fmt.Errorf("stop the pods of %s: %w", c.Name, ctx.Err()),
-			"they go on stopping: `skein stop --all --now` kills them, `skein stop` and `skein start` start them again")
+			"they are still stopping: `skein stop --all --now` kills them, `skein stop` and `skein start` start them again")
 	}
 	if unstopped != nil {
-		say("warning: not all containers have stopped in order: " + parts.FirstLine(unstopped))
+		say("warning: not all containers stopped gracefully: " + parts.FirstLine(unstopped))
 	}
 	return err
 }

@@ -65,7 +65,7 @@ func (s SettingServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	default:
-		http.Error(w, "only GET and PUT are known", http.StatusMethodNotAllowed)
+		http.Error(w, "only GET and PUT are allowed", http.StatusMethodNotAllowed)
 		return
 	}
 	view, err := s.Store.Current(r.Context())
@@ -86,7 +86,7 @@ func (s SettingServer) checkVIPIsFree(ctx context.Context, vip netip.Addr) error
 	}
 	more, err := s.Client.NetworkingV1().ServiceCIDRs().List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("list the ranges of Services: %w", err)
+		return fmt.Errorf("list Service CIDRs: %w", err)
 	}
 	for _, r := range more.Items {
 		ranges = append(ranges, roster.ParseValidPrefixes(r.Spec.CIDRs)...)
@@ -104,7 +104,7 @@ func (s SettingServer) checkVIPIsFree(ctx context.Context, vip netip.Addr) error
 	}
 	for i := range pools.Items {
 		if pool, ok := addresspool.Find(addresspool.Read([]*v1alpha1.AddressPool{&pools.Items[i]}), vip); ok {
-			return fmt.Errorf("it is of the address pool %s", pool.Name)
+			return fmt.Errorf("it belongs to the address pool %s", pool.Name)
 		}
 	}
 	services, err := s.Client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
@@ -113,7 +113,7 @@ func (s SettingServer) checkVIPIsFree(ctx context.Context, vip netip.Addr) error
 	}
 	for i := range services.Items {
 		if svc := &services.Items[i]; slices.Contains(addresspool.ExternalAddresses(svc), vip) {
-			return fmt.Errorf("the Service %s/%s has it", svc.Namespace, svc.Name)
+			return fmt.Errorf("the Service %s/%s uses it", svc.Namespace, svc.Name)
 		}
 	}
 	return nil

@@ -26,7 +26,7 @@ import (
 // know which names the worker's certificate must not have.
 
 // errWorkerHasSAN is why a name cannot be both the API's and a worker's: one CA signs the certificates of both.
-var errWorkerHasSAN = errors.New("a worker with that name or address could pose as the API")
+var errWorkerHasSAN = errors.New("a worker with that name or address could impersonate the API")
 
 // checkSANsAreFree refuses entries that a worker's certificate is valid for. Full peers do not matter: they have the CA's key.
 func checkSANsAreFree(ctx context.Context, peers roster.Client, sans setting.SANs) error {
@@ -57,7 +57,7 @@ func CheckWorkerHasNoSAN(v store.View, hosts ...string) error {
 		if san, ok := sans.Match(host); ok {
 			return &wire.Refusal{
 				Code: http.StatusConflict, Message: fmt.Sprintf("%s matches %s of the setting tls-san: %v", host, san, errWorkerHasSAN),
-				Hint: "give the worker another --name or address, or take the entry out with `skein setting change tls-san`",
+				Hint: "give the worker another --name or address, or remove the entry with `skein setting change tls-san`",
 			}
 		}
 	}
@@ -91,7 +91,7 @@ func (k SANKeeper) FollowSetting(ctx context.Context) error {
 		}
 		k.changeRecord(ctx, func(r *datadir.Record) { r.SANs = setting.FindSANs(view) })
 		if err := k.Certificates.RenewDue(ctx); err != nil {
-			return fmt.Errorf("put tls-san into the API's certificate: %w", err)
+			return fmt.Errorf("add tls-san to the API's certificate: %w", err)
 		}
 	}
 }
@@ -142,7 +142,7 @@ func (k SANKeeper) tryToAdd(ctx context.Context, fresh setting.SANs) (refused, _
 	}
 	result, err := k.Store.Propose(ctx, store.Txn{Compare: []store.Compare{unchanged}, Ops: []store.Op{{Key: unchanged.Key, Value: []byte(value)}}})
 	if err == nil && !result.Succeeded {
-		err = errors.New("the setting was changed meanwhile")
+		err = errors.New("the setting was changed concurrently")
 	}
 	return nil, err
 }

@@ -34,7 +34,7 @@ func CheckVIP(vip netip.Addr, ranges []netip.Prefix, machines map[string][]netip
 		reached = reached || hostaddr.FindOfFamily(addresses, vip).IsValid()
 	}
 	if !reached {
-		return errors.New("no peer has an address of its family")
+		return errors.New("no peer has an address of that IP family")
 	}
 	return nil
 }
@@ -108,7 +108,7 @@ func (k VIPKeeper) saveVIP(ctx context.Context, vip netip.Addr) bool {
 	}
 	k.Own.Set(func(r *datadir.Record) { r.VIP = vip })
 	if err := k.Own.Save(); err != nil { // the next start finds it in the store
-		k.Log.WarnContext(ctx, "the virtual address of the API was not saved", "err", err)
+		k.Log.WarnContext(ctx, "cannot save the API's virtual address", "err", err)
 	}
 	return true
 }

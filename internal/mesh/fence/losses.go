@@ -37,7 +37,7 @@ func (l Losses) RecordLoss(ctx context.Context, peer string) (int64, error) {
 	case r.Succeeded:
 		return int64(r.Revision), nil
 	case r.Conflict == nil: // it was deleted since
-		return 0, fmt.Errorf("record the loss of %s: it is back", peer)
+		return 0, fmt.Errorf("record the loss of %s: it has returned", peer)
 	}
 	return int64(r.Conflict.ModRevision), nil
 }
@@ -62,7 +62,7 @@ func (l Losses) ForgetLoss(ctx context.Context, peer member.Name) error {
 		return nil
 	}
 	if _, err := l.Store.Propose(ctx, store.Txn{Ops: []store.Op{{Key: lossKeys + string(peer), Delete: true}}}); err != nil {
-		return fmt.Errorf("forget the loss of %s: %w", peer, err)
+		return fmt.Errorf("clear the loss record of %s: %w", peer, err)
 	}
 	return nil
 }
@@ -72,7 +72,7 @@ func (l Losses) ForgetLoss(ctx context.Context, peer member.Name) error {
 func (l Losses) LossStands(ctx context.Context, peer string, revision int64) (bool, error) {
 	view, err := l.Store.Current(ctx)
 	if err != nil {
-		return false, fmt.Errorf("read the loss of %s: %w", peer, err)
+		return false, fmt.Errorf("read the loss record of %s: %w", peer, err)
 	}
 	kv := view.Get(lossKeys + peer)
 	return kv != nil && int64(kv.ModRevision) == revision, nil
@@ -94,7 +94,7 @@ func (l Losses) renewLease(ctx context.Context, peer member.Name, r fencing.Requ
 			return nil
 		}
 		if r.Unattended {
-			return errors.New("the machine is recorded as lost, and Skein does not run there")
+			return errors.New("the machine is recorded as lost, and Skein is not running there")
 		}
 		if _, err := l.Store.Propose(ctx, store.Txn{
 			Compare: []store.Compare{{Key: key, ModRevision: kv.ModRevision}},

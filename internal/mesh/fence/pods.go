@@ -84,7 +84,7 @@ func (f *Pods) Run(ctx context.Context) error {
 			f.tellEnded(ctx)
 		}
 		if err := f.checkPods(ctx); err != nil && ctx.Err() == nil {
-			f.Log.DebugContext(ctx, "pods are not all fenced as they should be", "err", err)
+			f.Log.DebugContext(ctx, "cannot fence all pods that need it", "err", err)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func (f *Pods) tellEnded(ctx context.Context) {
 	f.told = r.Ended.Term
 	node := &corev1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: string(f.Kit.Peer), UID: types.UID(f.Kit.Peer)}
 	f.Kit.Recorder.Eventf(node, nil, corev1.EventTypeWarning, "PodsEnded", "Fencing",
-		"At %s this machine had no contact to the mesh for %v, and ended what must not run twice: %s",
+		"At %s this machine had been out of contact with the cluster for %v, and killed the pods that must not run twice: %s",
 		r.Ended.At.Format(time.TimeOnly), f.LeaseTime, strings.Join(r.Ended.Pods, ", "))
 }
 
@@ -201,7 +201,7 @@ func (f *Pods) setFate(ctx context.Context, pod *corev1.Pod, fate rule.Fate) err
 		return nil // no controller goes by it
 	}
 	if !hasFate(pod) || rule.OnRecord(pod) != rule.Run {
-		if err := f.writeFate(ctx, pod, corev1.ConditionFalse, "RunsOn", "it runs on when its machine is lost, and nothing replaces it"); err != nil {
+		if err := f.writeFate(ctx, pod, corev1.ConditionFalse, "RunsOn", "it keeps running if its machine is lost, and is not replaced"); err != nil {
 			return err
 		}
 	}
@@ -237,7 +237,7 @@ func (f *Pods) armPod(ctx context.Context, pod *corev1.Pod) error {
 			return nil
 		}
 		if err := f.writeFate(ctx, pod, corev1.ConditionTrue, "EndsWhenLost", fmt.Sprintf(
-			"it ends within %v of its machine's last contact with the mesh, and runs elsewhere then (since %v of uptime)", f.LeaseTime, time.Duration(term),
+			"it is killed within %v of its machine's last contact with the cluster, and then restarts elsewhere (since %v of uptime)", f.LeaseTime, time.Duration(term),
 		)); err != nil {
 			return err
 		}
@@ -283,7 +283,7 @@ func (f *Pods) writeFate(ctx context.Context, pod *corev1.Pod, status corev1.Con
 		return fmt.Errorf("pod %s/%s was deleted, or replaced: %w", pod.Namespace, pod.Name, err)
 	}
 	if err != nil {
-		return fmt.Errorf("write what becomes of pod %s/%s when its machine is lost: %w", pod.Namespace, pod.Name, err)
+		return fmt.Errorf("write the fencing condition of pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
 	return nil
 }

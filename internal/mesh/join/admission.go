@@ -44,7 +44,7 @@ func (s *Server) checkAdmission(ctx context.Context, req identity.JoinRequest, t
 	if knows := max(req.FeatureLevel, 1); knows < s.UsedLevel() {
 		return by, &wire.Refusal{
 			Code:    http.StatusPreconditionFailed,
-			Message: fmt.Sprintf("the program of %s is too old: the mesh uses feature level %d, and it knows only %d", req.Name, s.UsedLevel(), knows),
+			Message: fmt.Sprintf("the binary on %s is too old: the cluster uses feature level %d, but it supports only %d", req.Name, s.UsedLevel(), knows),
 			Hint:    "install the version that `skein status` shows there",
 		}
 	}
@@ -59,8 +59,8 @@ func (s *Server) checkAdmission(ctx context.Context, req identity.JoinRequest, t
 	}
 	if witness, _ := roster.ReadWitness(s.Store.Local(), s.Keyring.Load().Cluster); witness.Name == req.Name {
 		return by, &wire.Refusal{
-			Code: http.StatusConflict, Message: fmt.Sprintf("peer %s: the mesh has a witness of that name", req.Name),
-			Hint: fmt.Sprintf("choose another with --name, or `skein remove %s` first", req.Name),
+			Code: http.StatusConflict, Message: fmt.Sprintf("peer %s: the cluster already has a witness with that name", req.Name),
+			Hint: fmt.Sprintf("choose another name with --name, or run `skein remove %s` first", req.Name),
 		}
 	}
 	if by.Worker {
@@ -82,7 +82,7 @@ func (s *Server) checkNotRemoved(ctx context.Context, by identity.Joiner) error 
 	}
 	is, err := roster.IsOnRecord(ctx, s.Peers, by.Fingerprint)
 	if err == nil && !is {
-		return fmt.Errorf("%w by %s, which was removed from the mesh since", identity.ErrTokenUsed, by.Name)
+		return fmt.Errorf("%w by %s, which has since been removed from the cluster", identity.ErrTokenUsed, by.Name)
 	}
 	return err
 }
@@ -91,7 +91,7 @@ func refuseToken(err error) error {
 	if errors.Is(err, identity.ErrTokenWrong) || errors.Is(err, identity.ErrTokenExpired) || errors.Is(err, identity.ErrTokenUsed) {
 		return &wire.Refusal{
 			Code: http.StatusUnauthorized, Message: err.Error(),
-			Hint: "make a new one on a peer of the mesh with `skein token create`",
+			Hint: "create a new one on any peer with `skein token create`",
 		}
 	}
 	return err
@@ -105,7 +105,7 @@ func checkJoinRequest(req identity.JoinRequest) error {
 		return errors.New("join request lacks the server id or the addresses")
 	}
 	if req.ServerID.IsWitness() {
-		return fmt.Errorf("server id %s: it is a witness's", req.ServerID)
+		return fmt.Errorf("server id %s: it belongs to a witness", req.ServerID)
 	}
 	if req.Port < 1 || req.Port > 65535 {
 		return fmt.Errorf("port %d: must be between 1 and 65535", req.Port)
@@ -117,7 +117,7 @@ func checkJoinRequest(req identity.JoinRequest) error {
 func checkDeclines(names []role.Name) error {
 	for i, n := range names {
 		if !slices.Contains(role.All(), n) || slices.Contains(names[:i], n) {
-			return fmt.Errorf("role %q: there is none to decline, or it is declined twice", n)
+			return fmt.Errorf("cannot decline role %q: it is unknown or listed twice", n)
 		}
 	}
 	return nil
@@ -181,7 +181,7 @@ func (s *Server) isGone(p v1alpha1.Peer) bool {
 // with ports of its own.
 func (s *Server) checkAddresses(req identity.JoinRequest, known []v1alpha1.Peer) error {
 	if vip := setting.FindVIP(s.Store.Local()); vip.IsValid() && slices.Contains(req.Addresses, vip) {
-		return &wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf("address %s: it is the virtual address of the API", vip), Hint: "give the machine another"}
+		return &wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf("address %s: it is the virtual address of the API", vip), Hint: "give the machine another address"}
 	}
 	for _, p := range known {
 		if p.Name == string(req.Name) || p.Spec.ServerID == string(req.ServerID) {
@@ -191,8 +191,8 @@ func (s *Server) checkAddresses(req identity.JoinRequest, known []v1alpha1.Peer)
 		for _, a := range roster.ParseAddrs(p.Spec.Addresses) {
 			if slices.Contains(req.Addresses, a) && !apart && !s.isGone(p) {
 				return &wire.Refusal{
-					Code: http.StatusConflict, Message: fmt.Sprintf("address %s: the peer %s has it already", a, p.Name),
-					Hint: "name another with --address, one by which the other machines reach this one",
+					Code: http.StatusConflict, Message: fmt.Sprintf("address %s: the peer %s already uses it", a, p.Name),
+					Hint: "use --address to choose another one that the other machines can reach",
 				}
 			}
 		}
@@ -202,7 +202,7 @@ func (s *Server) checkAddresses(req identity.JoinRequest, known []v1alpha1.Peer)
 
 func refuseName(name string) error {
 	return &wire.Refusal{
-		Code: http.StatusConflict, Message: fmt.Sprintf("peer %s: the mesh has a peer of that name", name),
-		Hint: "choose another with --name, or wait until the old one is seen to be dead",
+		Code: http.StatusConflict, Message: fmt.Sprintf("peer %s: the cluster already has a peer with that name", name),
+		Hint: "choose another name with --name, or wait until the old peer is reported dead",
 	}
 }

@@ -25,9 +25,9 @@ func (s *Server) announceJoin(ctx context.Context, p *v1alpha1.Peer, token strin
 		Source:              corev1.EventSource{Component: "skein-join", Host: string(s.Self)},
 		ReportingController: "skein-join", ReportingInstance: string(s.Self),
 		InvolvedObject: corev1.ObjectReference{APIVersion: p.APIVersion, Kind: p.Kind, Name: p.Name},
-		Message:        fmt.Sprintf("joined the mesh from %s with the token %s", by.From, token),
+		Message:        fmt.Sprintf("joined the cluster from %s with the token %s", by.From, token),
 	}
 	if _, err := s.Client.CoreV1().Events(e.Namespace).Create(ctx, e, metav1.CreateOptions{}); err != nil {
-		s.Log.WarnContext(ctx, "event about a join was not written", "peer", p.Name, "err", err)
+		s.Log.WarnContext(ctx, "cannot write the join event", "peer", p.Name, "err", err)
 	}
 }

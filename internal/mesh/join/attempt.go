@@ -37,7 +37,7 @@ func findAttempt(dataDir string, worker bool) (*joinAttempt, error) {
 		return a, nil
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !statefile.IsDamaged(err) {
-		return nil, fmt.Errorf("read the earlier attempt to join: %w", err)
+		return nil, fmt.Errorf("read the previous join attempt: %w", err)
 	}
 	a.ServerID = datadir.NewServerID()
 	if worker {
@@ -57,7 +57,7 @@ func (a *joinAttempt) writeOnce() error {
 		return err
 	}
 	if err := statefile.Write(a.path, a, statefile.Synced|statefile.IfChanged); err != nil {
-		return fmt.Errorf("write attempt to join: %w", err)
+		return fmt.Errorf("save the join attempt: %w", err)
 	}
 	return nil
 }
@@ -69,7 +69,7 @@ func (a *joinAttempt) removeUnlessOpen(err error) error {
 		return nil
 	}
 	if err := atomicfile.Remove(a.path); err != nil {
-		return fmt.Errorf("remove attempt to join: %w", err)
+		return fmt.Errorf("remove the join attempt: %w", err)
 	}
 	return nil
 }

@@ -124,7 +124,7 @@ func callJoiner(ctx context.Context, req identity.JoinRequest) (closed []string,
 func challengeJoiner(ctx context.Context, proto string, at netip.AddrPort, c identity.Callback) error {
 	conn, err := (&net.Dialer{}).DialContext(ctx, proto, at.String())
 	if err != nil {
-		return fmt.Errorf("call the joiner: %w", err)
+		return fmt.Errorf("connect back to the joining machine: %w", err)
 	}
 	defer func() { _ = conn.Close() }()
 	say, heard := make([]byte, identity.ChallengeSize), make([]byte, identity.ChallengeSize)
@@ -136,7 +136,7 @@ func challengeJoiner(ctx context.Context, proto string, at netip.AddrPort, c ide
 			wait = time.Now().Add(resendAfter)
 		}
 		if err := conn.SetDeadline(wait); err != nil {
-			return fmt.Errorf("call the joiner: %w", err)
+			return fmt.Errorf("connect back to the joining machine: %w", err)
 		}
 		if _, err = conn.Write(say); err == nil {
 			_, err = io.ReadFull(conn, heard)
@@ -154,7 +154,7 @@ func challengeJoiner(ctx context.Context, proto string, at netip.AddrPort, c ide
 			_ = sleep.For(ctx, resendAfter) // refused: nothing listens there yet, or ever
 		}
 	}
-	return fmt.Errorf("call the joiner: %w", err)
+	return fmt.Errorf("connect back to the joining machine: %w", err)
 }
 
 func isTimeout(err error) bool {
@@ -205,7 +205,7 @@ func needsTunnel(overlay string, at netip.Addr) bool {
 func judgeCallback(req identity.JoinRequest, closed []string, stranger bool) error {
 	at := req.Addresses[0]
 	if stranger {
-		return fmt.Errorf("at %s another machine answers than %s: name the address by which others reach it with --address", at, req.Name)
+		return fmt.Errorf("%s belongs to a machine other than %s: use --address to specify the address at which others reach it", at, req.Name)
 	}
 	if len(closed) == 0 {
 		return nil

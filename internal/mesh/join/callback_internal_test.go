@@ -50,8 +50,8 @@ func TestAJoinerWhoseClockIsFarOffIsToldSo(t *testing.T) {
 	now := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
 	for apart, want := range map[time.Duration]string{
 		0: "", 50 * time.Second: "", -50 * time.Second: "",
-		time.Hour:        "the clock of this machine is 1h0m0s ahead of the mesh's",
-		-2 * time.Minute: "the clock of this machine is 2m0s behind the mesh's",
+		time.Hour:        "the clock of this machine is 1h0m0s ahead of the cluster's",
+		-2 * time.Minute: "the clock of this machine is 2m0s behind the cluster's",
 	} {
 		err := judgeClock(now.Add(apart-time.Second), now.Add(apart+time.Second), now)
 		if got := strings.Join(told(err)[:min(1, len(told(err)))], ""); got != want {
@@ -64,10 +64,10 @@ func TestWhichSideMustOpenWhatIsSaid(t *testing.T) {
 	t.Parallel()
 	peers := []identity.PeerAddress{{Name: "node1", Address: "10.0.2.15:6443"}, {Name: "node2", Address: "198.19.7.2:6443"}}
 	want := []string{
-		"node1 goes by the address 10.0.2.15, which this machine has, too",
-		"> on node1 say `skein stop` and `skein start --address` with one by which others reach it",
+		"node1 uses the address 10.0.2.15, which this machine also has",
+		"> on node1, run `skein stop` and `skein start --address` with an address that others can reach",
 		"node2 cannot be reached from here at 198.19.7.2:6443/tcp",
-		"> open it in the firewall of node2, or say `skein stop` and `skein start --address` there with an address that can be reached",
+		"> open it in the firewall of node2, or run `skein stop` and `skein start --address` there with a reachable address",
 	}
 	if got := told(judgePeers(peers, []netip.Addr{netip.MustParseAddr("10.0.2.15")})); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -229,7 +229,7 @@ func TestNobodyIsCalledForAStranger(t *testing.T) {
 		t.Error("somebody was called")
 	}
 	w := ask(t, s, token, req)
-	if w.Code != http.StatusPreconditionFailed || !strings.Contains(w.Body.String(), "first says: at 127.0.0.9 another machine answers than node4") {
+	if w.Code != http.StatusPreconditionFailed || !strings.Contains(w.Body.String(), "first reports: 127.0.0.9 belongs to a machine other than node4") {
 		t.Errorf("got %d %s", w.Code, w.Body)
 	}
 	if len(called) != 1 {
@@ -267,7 +267,7 @@ func TestAJoinThatCannotWorkStoresNothing(t *testing.T) {
 	}
 	_ = l.Close()
 	c.Given, c.Wanted.ClusterDomain = []string{"cluster-domain"}, "other.local"
-	if err := join(t.Context()); err == nil || !strings.Contains(err.Error(), "cluster-domain other.local: the mesh has cluster.local") {
+	if err := join(t.Context()); err == nil || !strings.Contains(err.Error(), "cluster-domain other.local: the cluster has cluster.local") {
 		t.Errorf("with another domain than the mesh: %v", err)
 	}
 	if _, err := os.Stat(c.DataDir); !os.IsNotExist(err) {
@@ -281,7 +281,7 @@ func TestAJoinThatCannotWorkStoresNothing(t *testing.T) {
 	if err := Join(t.Context(), c, Invitation{Address: at, Token: token.String(), Say: func(line string) { said.WriteString(line) }}, time.Now()); err != nil {
 		t.Errorf("once all is right: %v", err)
 	}
-	if !strings.Contains(said.String(), "vip 192.0.2.9 of the configuration file counts only when a mesh is made: this one has none") {
+	if !strings.Contains(said.String(), "vip 192.0.2.9 in the configuration file applies only when a cluster is created: this one has none") {
 		t.Errorf("with another virtual address than the mesh it says %q", said.String())
 	}
 }

@@ -47,10 +47,10 @@ func (s *Server) checkJoiner(ctx context.Context, req identity.JoinRequest, toke
 // checkWayBack refuses a joiner that this peer does not reach where it must, and returns advice on the rest.
 func (s *Server) checkWayBack(ctx context.Context, req identity.JoinRequest, by identity.Joiner) (advice []string, _ error) {
 	if n := len(req.Callback.TCP) + len(req.Callback.UDP); n > maxCalls {
-		return nil, &wire.Refusal{Code: http.StatusBadRequest, Message: fmt.Sprintf("join request names %d ports, more than a peer has", n)}
+		return nil, &wire.Refusal{Code: http.StatusBadRequest, Message: fmt.Sprintf("join request lists %d ports, more than a peer uses", n)}
 	}
 	if by.Worker && isTranslated(req, by.From) {
-		return []string{fmt.Sprintf("%s is at %s and comes from %s: it is behind NAT, and the others reach it through WireGuard alone", req.Name, req.Addresses[0], by.From)}, nil
+		return []string{fmt.Sprintf("%s has the address %s but connects from %s: it is behind NAT, so the others reach it only through WireGuard", req.Name, req.Addresses[0], by.From)}, nil
 	}
 	closed, stranger := callJoiner(ctx, req)
 	needed, missed := splitClosed(req, closed, !req.APIOnly && needsTunnel(s.Settings.Overlay, req.Addresses[0]))
@@ -58,14 +58,14 @@ func (s *Server) checkWayBack(ctx context.Context, req identity.JoinRequest, by 
 		if !stranger && isTranslated(req, by.From) && len(closed) == len(req.Callback.TCP)+len(req.Callback.UDP) {
 			return nil, refuseFullBehindNAT(req, by.From)
 		}
-		return nil, &wire.Refusal{Code: http.StatusPreconditionFailed, Message: fmt.Sprintf("%s says: %v", s.Self, err)}
+		return nil, &wire.Refusal{Code: http.StatusPreconditionFailed, Message: fmt.Sprintf("%s reports: %v", s.Self, err)}
 	}
 	if len(missed) > 0 {
-		advice = append(advice, fmt.Sprintf("%s does not reach %s at %s; open it in its firewall: until then the mesh sees a failure later",
+		advice = append(advice, fmt.Sprintf("%s cannot reach %s at %s; open it in its firewall: until then the cluster detects failures more slowly",
 			s.Self, req.Name, strings.Join(missed, ", ")))
 	}
 	if port := strconv.Itoa(network.VXLANPort) + "/udp"; slices.Contains(closed, port) && s.Settings.Overlay != string(network.OverlayNever) {
-		advice = append(advice, fmt.Sprintf("%s does not reach %s at %s; open it in its firewall: pods may need the tunnel there",
+		advice = append(advice, fmt.Sprintf("%s cannot reach %s at %s; open it in its firewall: pods may need the tunnel there",
 			s.Self, req.Name, port))
 	}
 	return advice, nil

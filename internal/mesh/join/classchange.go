@@ -105,11 +105,11 @@ func judgeClass(r *datadir.Record, t identity.Token, worker bool) error {
 	is := map[bool]string{true: "worker", false: "full peer"}
 	switch {
 	case r.Worker == worker:
-		return hint.Add(fmt.Errorf("%s is a %s already", r.Name, is[worker]), "`skein start --detach` starts it if it does not run")
+		return hint.Add(fmt.Errorf("%s is already a %s", r.Name, is[worker]), "`skein start --detach` starts it if it is not running")
 	case t.Worker && !worker:
-		return hint.Add(errors.New("the token admits workers only"), "`skein token create` makes one for a full peer")
+		return hint.Add(errors.New("the token admits workers only"), "`skein token create` creates one for a full peer")
 	case !t.Worker && worker:
-		return hint.Add(errors.New("the token is not a worker's"), "`skein token create --worker` makes one")
+		return hint.Add(errors.New("the token is not a worker token"), "`skein token create --worker` creates one")
 	}
 	return nil
 }
@@ -134,19 +134,19 @@ func (x *ClassChange) Run(ctx context.Context, now time.Time) error {
 	}
 	if err := x.tryFullPeers(func(j *joiner) error { return j.joinCluster(ctx, now) }); err != nil {
 		if !surelyRefused(err) {
-			err = hint.Append(err, "say it again with the same token")
+			err = hint.Append(err, "run the command again with the same token")
 		}
 		return err
 	}
 	if x.helpers != nil {
-		x.say("waiting until the others have its vote")
+		x.say("waiting for the other peers to take over its vote")
 		if err := x.waitVoteless(ctx); err != nil {
-			return hint.Add(err, "say it again with the same token")
+			return hint.Add(err, "run the command again with the same token")
 		}
 	}
 	next := nextPath(x.config.Machine)
 	if err := atomicfile.Rename(unfinishedPath(x.config.Machine), next); err != nil {
-		return fmt.Errorf("make the new peer ready: %w", err)
+		return fmt.Errorf("prepare the new peer: %w", err)
 	}
 	return placeNextPeer(x.config.Machine)
 }
@@ -155,7 +155,7 @@ func (x *ClassChange) Run(ctx context.Context, now time.Time) error {
 func (x *ClassChange) Close() error {
 	defer x.release()
 	if err := os.RemoveAll(unfinishedPath(x.config.Machine)); err != nil {
-		return fmt.Errorf("remove what the peer did not become: %w", err)
+		return fmt.Errorf("clean up the unfinished promotion or demotion: %w", err)
 	}
 	return nil
 }
@@ -176,7 +176,7 @@ func (x *ClassChange) tryFullPeers(ask func(*joiner) error) error {
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", p.Name, err))
 	}
-	return hint.Add(fmt.Errorf("no full peer lets %s in now: %w", x.record.Name, errors.Join(errs...)), "`skein status` on one of them says what is wrong")
+	return hint.Add(fmt.Errorf("no full peer can admit %s now: %w", x.record.Name, errors.Join(errs...)), "`skein status` on one of them shows what is wrong")
 }
 
 // isOnePeersFault reports whether another full peer may admit the machine: the one that was asked
@@ -207,7 +207,7 @@ func (x *ClassChange) waitVoteless(ctx context.Context) error {
 			return nil
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("the others still count on the vote of %s", x.record.Name)
+			return fmt.Errorf("the other peers still need the vote of %s", x.record.Name)
 		}
 		if err := sleep.For(ctx, votelessCheck); err != nil {
 			return err

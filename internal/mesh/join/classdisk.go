@@ -36,7 +36,7 @@ func FinishClassChange(c datadir.Machine) error {
 	}
 	defer release()
 	if err := os.RemoveAll(unfinishedPath(c)); err != nil {
-		return fmt.Errorf("remove what the peer did not become: %w", err)
+		return fmt.Errorf("clean up the unfinished promotion or demotion: %w", err)
 	}
 	return placeNextPeer(c)
 }
@@ -52,7 +52,7 @@ func placeNextPeer(c datadir.Machine) error {
 	}
 	for _, step := range placeSteps(c, next) {
 		if err := step(); err != nil {
-			return fmt.Errorf("put the new peer in place: %w", err)
+			return fmt.Errorf("move the new peer's data into place: %w", err)
 		}
 	}
 	return nil

@@ -91,7 +91,7 @@ func Join(ctx context.Context, c Applicant, in Invitation, now time.Time) error 
 }
 
 // errEnoughFull says that the mesh wants the machine as a worker.
-var errEnoughFull = errors.New("the mesh has enough full peers")
+var errEnoughFull = errors.New("the cluster has enough full peers")
 
 // joiner is a machine on its way into the mesh.
 type joiner struct {
@@ -123,7 +123,7 @@ func (j *joiner) joinCluster(ctx context.Context, now time.Time) (err error) {
 	defer func() { err = errors.Join(err, attempt.removeUnlessOpen(err)) }()
 	if attempt.resumed { // and was cut off, maybe with the mesh's keys written
 		if err := os.RemoveAll(string(j.Keys())); err != nil {
-			return fmt.Errorf("remove keys of the earlier attempt to join: %w", err)
+			return fmt.Errorf("remove the keys of the previous join attempt: %w", err)
 		}
 	}
 	var reply identity.JoinReply
@@ -203,8 +203,8 @@ func (j *joiner) checkBeforehand(ctx context.Context, req identity.JoinRequest) 
 		return err
 	}
 	if n := check.EnoughFullPeers; n > 0 {
-		j.sayLine(fmt.Sprintf("the mesh has %d full peers, and each slows down all writes: this machine joins as a worker. "+
-			"`skein promote` makes it a full peer all the same; `skein setting change %s` moves the limit", n, setting.FullPeers))
+		j.sayLine(fmt.Sprintf("the cluster has %d full peers, and each one slows down writes: this machine joins as a worker. "+
+			"`skein promote` makes it a full peer anyway; `skein setting change %s` changes the limit", n, setting.FullPeers))
 		return errEnoughFull
 	}
 	own, err := hostaddr.List()
@@ -234,7 +234,7 @@ func (j *joiner) checkNetwork(check identity.JoinCheck) error {
 // ExplainError adds what to do if the peer that was asked is not trusted.
 func ExplainError(err error) error {
 	if bad, ok := errors.AsType[x509.CertificateInvalidError](err); ok && bad.Reason == x509.Expired {
-		return hint.Add(fmt.Errorf("the clock of this machine says %s, and the mesh's certificate is not valid then", time.Now().Format(time.RFC1123)), "set it (`timedatectl set-ntp true`, `date`)")
+		return hint.Add(fmt.Errorf("this machine's clock shows %s, a time at which the cluster's certificate is not valid", time.Now().Format(time.RFC1123)), "set it (`timedatectl set-ntp true`, `date`)")
 	}
 	if errors.Is(err, link.ErrPin) {
 		return hint.Add(err, "`skein token create` there prints one for that cluster")
@@ -282,13 +282,13 @@ func (j *joiner) judgeSettings(mesh map[string]string) error {
 		return err
 	}
 	if vip := cmp.Or(mesh[setting.VIP], setting.None); j.VIP != "" && j.VIP != vip {
-		j.sayLine(fmt.Sprintf("vip %s of the configuration file counts only when a mesh is made: this one has %s, which `skein setting change vip` changes", j.VIP, vip))
+		j.sayLine(fmt.Sprintf("vip %s in the configuration file applies only when a cluster is created: this one has %s, which `skein setting change vip` changes", j.VIP, vip))
 	}
 	theirs := s.Encode()
 	ours := j.Wanted.Encode()
 	for _, name := range j.Given {
 		if ours[name] != theirs[name] {
-			return hint.Add(fmt.Errorf("%s %s: the mesh has %s", name, ours[name], theirs[name]), "leave it out of the configuration file: the new peer is told")
+			return hint.Add(fmt.Errorf("%s %s: the cluster has %s", name, ours[name], theirs[name]), "remove it from the configuration file: a joining peer gets it from the cluster")
 		}
 	}
 	if j.APIOnly {
@@ -309,7 +309,7 @@ func ParseAddress(text string) (string, error) {
 	_, badPort := strconv.ParseUint(port, 10, 16)
 	_, noAddress := netip.ParseAddr(host)
 	if badPort != nil || noAddress != nil && (host == "" || strings.ContainsAny(host, ":/@ ")) {
-		return "", hint.Add(fmt.Errorf("address %q: it names no peer", text), "say a name or an address, with :PORT if that is not 6443")
+		return "", hint.Add(fmt.Errorf("address %q: it has no host", text), "use a host name or an IP address, with :PORT if the port is not 6443")
 	}
 	return net.JoinHostPort(host, port), nil
 }
@@ -321,7 +321,7 @@ const reachWithin = 5 * time.Second
 func ReachPeer(ctx context.Context, address string) (netip.AddrPort, error) {
 	conn, err := (&net.Dialer{Timeout: reachWithin}).DialContext(ctx, "tcp", address)
 	if _, ok := errors.AsType[*net.DNSError](err); ok {
-		return netip.AddrPort{}, hint.Add(fmt.Errorf("join %s: this machine does not find the name: %w", address, err), "say the IP address that `skein status` shows there")
+		return netip.AddrPort{}, hint.Add(fmt.Errorf("join %s: cannot resolve the name: %w", address, err), "use the IP address that `skein status` shows there")
 	}
 	if err != nil {
 		_, port, _ := net.SplitHostPort(address)
@@ -331,13 +331,13 @@ func ReachPeer(ctx context.Context, address string) (netip.AddrPort, error) {
 		}
 		return netip.AddrPort{}, preflight.ExplainRemoteFirewall(ctx, hint.Add(
 			fmt.Errorf("join %s: no peer can be reached there: %w", address, err),
-			"check that it runs (`skein status` there) and that its firewall lets this machine in at TCP port "+port,
+			"check that it is running (`skein status` there) and that its firewall allows this machine on TCP port "+port,
 		), to)
 	}
 	defer func() { _ = conn.Close() }()
 	at, ok := conn.RemoteAddr().(*net.TCPAddr)
 	if !ok {
-		return netip.AddrPort{}, fmt.Errorf("join %s: %s is no TCP address", address, conn.RemoteAddr())
+		return netip.AddrPort{}, fmt.Errorf("join %s: %s is not a TCP address", address, conn.RemoteAddr())
 	}
 	return netip.AddrPortFrom(at.AddrPort().Addr().Unmap(), uint16(at.Port)), nil
 }
@@ -394,7 +394,7 @@ func judgeClock(asked, answered, theirs time.Time) error {
 		return nil
 	}
 	return hint.Add(
-		fmt.Errorf("the clock of this machine is %v %s the mesh's", apart, way),
+		fmt.Errorf("the clock of this machine is %v %s the cluster's", apart, way),
 		"set it here (`timedatectl set-ntp true`, `date`), or there if that one is wrong",
 	)
 }
@@ -407,14 +407,14 @@ func judgePeers(unreached []identity.PeerAddress, own []netip.Addr) error {
 		at, err := netip.ParseAddrPort(p.Address)
 		if err == nil && slices.Contains(own, at.Addr()) {
 			errs = append(errs, hint.Add(
-				fmt.Errorf("%s goes by the address %s, which this machine has, too", p.Name, at.Addr()),
-				fmt.Sprintf("on %s say `skein stop` and `skein start --address` with one by which others reach it", p.Name),
+				fmt.Errorf("%s uses the address %s, which this machine also has", p.Name, at.Addr()),
+				fmt.Sprintf("on %s, run `skein stop` and `skein start --address` with an address that others can reach", p.Name),
 			))
 			continue
 		}
 		errs = append(errs, hint.Add(
 			fmt.Errorf("%s cannot be reached from here at %s/tcp", p.Name, p.Address),
-			fmt.Sprintf("open it in the firewall of %s, or say `skein stop` and `skein start --address` there with an address that can be reached", p.Name),
+			fmt.Sprintf("open it in the firewall of %s, or run `skein stop` and `skein start --address` there with a reachable address", p.Name),
 		))
 	}
 	return errors.Join(errs...)

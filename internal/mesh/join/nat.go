@@ -29,8 +29,8 @@ func checkNAT(s datadir.Settings, req identity.JoinRequest, by identity.Joiner, 
 	case !isTranslated(req, by.From):
 	case by.Worker && s.Overlay != string(network.OverlayWireGuard):
 		return &wire.Refusal{
-			Code: http.StatusBadRequest, Message: fmt.Sprintf("the worker names the address %s and comes from %s", req.Addresses, by.From),
-			Hint: "name that one with --address; behind NAT a worker can be only in a mesh that was made with --overlay=wireguard",
+			Code: http.StatusBadRequest, Message: fmt.Sprintf("the worker advertises the address %s but connects from %s", req.Addresses, by.From),
+			Hint: "pass that address with --address; a worker can be behind NAT only in a cluster created with --overlay=wireguard",
 		}
 	case !by.Worker && slices.ContainsFunc(known, func(p v1alpha1.Peer) bool { return p.Spec.Fingerprint == by.Fingerprint && roster.IsBehindNAT(&p) }):
 		return refuseFullBehindNAT(req, by.From)
@@ -41,7 +41,7 @@ func checkNAT(s datadir.Settings, req identity.JoinRequest, by identity.Joiner, 
 func refuseFullBehindNAT(req identity.JoinRequest, from string) error {
 	return &wire.Refusal{
 		Code:    http.StatusPreconditionFailed,
-		Message: fmt.Sprintf("%s is at %s and comes from %s: a full peer cannot be behind NAT", req.Name, req.Addresses[0], from),
-		Hint:    "name an address at which the others reach it with --address; a worker may be behind NAT in a mesh that was made with --overlay=wireguard",
+		Message: fmt.Sprintf("%s has the address %s but connects from %s: a full peer cannot be behind NAT", req.Name, req.Addresses[0], from),
+		Hint:    "use --address to specify an address that the others can reach; a worker can be behind NAT in a cluster created with --overlay=wireguard",
 	}
 }

@@ -44,7 +44,7 @@ func (s *Server) answerReadmission(r *http.Request) (any, error) {
 		return reply, err
 	}
 	if r.Method != http.MethodPost {
-		return nil, &wire.Refusal{Code: http.StatusMethodNotAllowed, Message: "readmission takes GET or POST"}
+		return nil, &wire.Refusal{Code: http.StatusMethodNotAllowed, Message: "only GET and POST are allowed"}
 	}
 	p := &v1alpha1.Peer{}
 	if err := wire.ReadBody(nil, r, p); err != nil {
@@ -73,7 +73,7 @@ func (s *Server) recordAgain(ctx context.Context, p *v1alpha1.Peer) error {
 		return err
 	}
 	if removed {
-		return &wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf("peer %s was removed from the mesh", p.Name)}
+		return &wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf("peer %s was removed from the cluster", p.Name)}
 	}
 	req := identity.JoinRequest{
 		Name: member.Name(p.Name), ServerID: member.ServerID(p.Spec.ServerID), Addresses: roster.ParseAddrs(p.Spec.Addresses),
@@ -90,7 +90,7 @@ func (s *Server) recordAgain(ctx context.Context, p *v1alpha1.Peer) error {
 	if err := s.writePeer(ctx, roster.NewPeer(req.Name, p.Spec), known.Items); err != nil {
 		return err
 	}
-	s.Log.InfoContext(ctx, "readmitted a peer that had joined in writes that are lost", "peer", p.Name, "serverId", p.Spec.ServerID)
+	s.Log.InfoContext(ctx, "readmitted a peer whose join record was lost", "peer", p.Name, "serverId", p.Spec.ServerID)
 	return roster.RememberPeer(ctx, s.Store, req.Name, p.Spec.Fingerprint)
 }
 
@@ -102,7 +102,7 @@ func reclaimPodCIDRs(ctx context.Context, s store.Store, cluster []netip.Prefix,
 	}
 	if !slices.Equal(got, used) {
 		return errors.Join(
-			&wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf("another peer has the pod ranges %v of %s by now", used, name)},
+			&wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf("the pod ranges %v of %s now belong to another peer", used, name)},
 			roster.ReleasePodCIDRs(ctx, s, name),
 		)
 	}

@@ -61,7 +61,7 @@ func NewServer(c Config) *Server { return &Server{Config: c, slots: make(chan st
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.serveJoiner(w, r, func(token identity.Token) (any, error) {
 		if token.Witness {
-			return nil, &wire.Refusal{Code: http.StatusForbidden, Message: "the token is a witness's", Hint: "it is for `skein witness`; `skein token create` makes one for a peer"}
+			return nil, &wire.Refusal{Code: http.StatusForbidden, Message: "the token is a witness token", Hint: "it is for `skein witness`; `skein token create` creates one for a peer"}
 		}
 		var req identity.JoinRequest
 		if err := readJoinRequest(w, r, &req); err != nil {
@@ -82,20 +82,20 @@ func (s *Server) serveJoiner(w http.ResponseWriter, r *http.Request, admit func(
 
 func (s *Server) askWithToken(r *http.Request, admit func(identity.Token) (any, error)) (any, error) {
 	if r.Method != http.MethodPost {
-		return nil, &wire.Refusal{Code: http.StatusMethodNotAllowed, Message: "join takes POST"}
+		return nil, &wire.Refusal{Code: http.StatusMethodNotAllowed, Message: "only POST is allowed"}
 	}
 	select {
 	case s.slots <- struct{}{}:
 		defer func() { <-s.slots }()
 	default:
-		return nil, &wire.Refusal{Code: http.StatusServiceUnavailable, Message: "too many machines ask at the same time", Hint: "try again in a moment"}
+		return nil, &wire.Refusal{Code: http.StatusServiceUnavailable, Message: "too many machines are joining at the same time", Hint: "try again in a moment"}
 	}
 	token, err := s.checkToken(r)
 	if err != nil {
 		return nil, err
 	}
 	if keys.IsTheftHandled(s.Store.Local()) {
-		return nil, &wire.Refusal{Code: http.StatusServiceUnavailable, Message: "all keys of the mesh are being replaced after a theft", Hint: "make a new token when that is done"}
+		return nil, &wire.Refusal{Code: http.StatusServiceUnavailable, Message: "all keys of the cluster are being replaced after a compromise", Hint: "create a new token when that is done"}
 	}
 	return admit(token)
 }

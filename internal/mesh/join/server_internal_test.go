@@ -134,7 +134,7 @@ func TestAProgramThatIsTooOldForTheMeshIsNotAdmitted(t *testing.T) {
 	}
 	s.UsedLevel = func() uint32 { return 2 }
 	req := joinAs(t, "old")
-	if w := ask(t, s, token, req); w.Code != http.StatusPreconditionFailed || !strings.Contains(w.Body.String(), "the program of old is too old") {
+	if w := ask(t, s, token, req); w.Code != http.StatusPreconditionFailed || !strings.Contains(w.Body.String(), "the binary on old is too old") {
 		t.Errorf("got %d %s", w.Code, w.Body)
 	}
 	req.FeatureLevel = 2
@@ -308,7 +308,7 @@ func TestAnAddressThatAPeerHasIsRefused(t *testing.T) {
 	s := newJoinServer(t)
 	req := joinAs(t, "second")
 	known := []v1alpha1.Peer{*roster.NewPeer("first", v1alpha1.PeerSpec{ServerID: "1", Addresses: roster.FormatAll(req.Addresses), Port: 6443})}
-	if err := s.checkAddresses(req, known); err == nil || err.Error() != "address "+req.Addresses[0].String()+": the peer first has it already" {
+	if err := s.checkAddresses(req, known); err == nil || err.Error() != "address "+req.Addresses[0].String()+": the peer first already uses it" {
 		t.Errorf("got %v", err)
 	}
 	req.Port = 7443

@@ -49,7 +49,7 @@ func (t *Tokens) createToken(ctx context.Context, uses int, ttl time.Duration, c
 	token.Worker, token.Witness = class.worker, class.witness
 	held, err := t.writeRecord(ctx, 0, token.Record(uses, ttl, time.Now()))
 	if err == nil && !held {
-		err = errors.New("another token has its id") // one in two thousand million
+		err = errors.New("another token has the same id") // one in two thousand million
 	}
 	return token, err
 }
@@ -183,7 +183,7 @@ func (t *Tokens) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case http.MethodGet:
 		answer, err = t.listTokens(r.Context())
 	default:
-		http.Error(w, "only GET, POST and DELETE are known", http.StatusMethodNotAllowed)
+		http.Error(w, "only GET, POST and DELETE are allowed", http.StatusMethodNotAllowed)
 		return
 	}
 	switch {

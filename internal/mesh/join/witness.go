@@ -27,7 +27,7 @@ import (
 func (s *Server) ServeWitnessJoin(w http.ResponseWriter, r *http.Request) {
 	s.serveJoiner(w, r, func(token identity.Token) (any, error) {
 		if !token.Witness {
-			return nil, &wire.Refusal{Code: http.StatusForbidden, Message: "the token is not a witness's", Hint: "`skein token create --witness` makes one"}
+			return nil, &wire.Refusal{Code: http.StatusForbidden, Message: "the token is not a witness token", Hint: "`skein token create --witness` creates one"}
 		}
 		var req identity.WitnessRequest
 		if err := readJoinRequest(w, r, &req); err != nil {
@@ -47,7 +47,7 @@ func checkWitnessRequest(req identity.WitnessRequest) error {
 		return fmt.Errorf("witness name %q: %s", req.Name, errs[0])
 	}
 	if strings.HasPrefix(string(req.Name), member.WitnessPrefix) {
-		return fmt.Errorf("witness name %q: server ids begin so; choose another with --name", req.Name)
+		return fmt.Errorf("witness name %q: that prefix is reserved for server ids; choose another name with --name", req.Name)
 	}
 	if sum, err := hex.DecodeString(req.Fingerprint); err != nil || len(sum) != 32 {
 		return errors.New("the fingerprint is not 64 hex digits")
@@ -73,9 +73,9 @@ func (s *Server) admitWitness(ctx context.Context, token identity.Token, by iden
 	case has == want: // the reply was lost
 		return welcome, nil
 	case has.ServerID != "":
-		return nil, &wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf("the mesh has the witness %s", has.Name), Hint: fmt.Sprintf("`skein remove %s` on a peer makes room", has.Name)}
+		return nil, &wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf("the cluster already has the witness %s", has.Name), Hint: fmt.Sprintf("run `skein remove %s` on a peer first", has.Name)}
 	case slices.ContainsFunc(known.Items, func(p v1alpha1.Peer) bool { return p.Name == string(by.Name) }):
-		return nil, &wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf("witness %s: the mesh has a peer of that name", by.Name), Hint: "choose another with --name"}
+		return nil, &wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf("witness %s: the cluster already has a peer with that name", by.Name), Hint: "choose another name with --name"}
 	}
 	if err := s.recordWitness(ctx, token, by, want, mod); err != nil {
 		return nil, refuseToken(err)
@@ -106,7 +106,7 @@ func (s *Server) recordWitness(ctx context.Context, token identity.Token, by ide
 	txn.Compare, txn.Ops = append(txn.Compare, store.Compare{Key: roster.WitnessKey, ModRevision: mod}), append(txn.Ops, store.Op{Key: roster.WitnessKey, Value: raw})
 	res, err := s.Store.Propose(ctx, txn)
 	if err == nil && !res.Succeeded {
-		err = errors.New("it or its token was changed at the same time")
+		err = errors.New("the witness or its token was changed concurrently")
 	}
 	if err != nil {
 		return fmt.Errorf("record witness: %w", err)
@@ -117,7 +117,7 @@ func (s *Server) recordWitness(ctx context.Context, token identity.Token, by ide
 // ServeWitnessRemoval serves identity.WitnessPath, behind authorization.
 func (s *Server) ServeWitnessRemoval(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodDelete {
-		http.Error(w, "only DELETE is known", http.StatusMethodNotAllowed)
+		http.Error(w, "only DELETE is allowed", http.StatusMethodNotAllowed)
 		return
 	}
 	view, err := s.Store.Current(r.Context())

@@ -28,11 +28,11 @@ import (
 func checkClass(req identity.JoinRequest, workerToken, hasEnoughFull bool) error {
 	switch worker := identity.IsWorkerRequest(req.Requests); {
 	case workerToken && !worker:
-		return &wire.Refusal{Code: http.StatusForbidden, Message: "the token admits workers only", Hint: "`skein token create` makes one for a full peer"}
+		return &wire.Refusal{Code: http.StatusForbidden, Message: "the token admits workers only", Hint: "`skein token create` creates one for a full peer"}
 	case worker && !workerToken && !hasEnoughFull:
-		return &wire.Refusal{Code: http.StatusForbidden, Message: "the token is not a worker's", Hint: "`skein token create --worker` makes one"}
+		return &wire.Refusal{Code: http.StatusForbidden, Message: "the token is not a worker token", Hint: "`skein token create --worker` creates one"}
 	case worker && req.APIOnly:
-		return &wire.Refusal{Code: http.StatusBadRequest, Message: "a worker runs pods: without an engine it has nothing to do"}
+		return &wire.Refusal{Code: http.StatusBadRequest, Message: "a worker only runs pods, so it needs an engine"}
 	}
 	return nil
 }
@@ -53,15 +53,15 @@ func (s *Server) countEnoughFull(known []v1alpha1.Peer) int {
 // that has the name: a full peer that becomes a worker, or a worker to which the reply was lost.
 func (s *Server) checkWorkerIdentity(ctx context.Context, req identity.JoinRequest, by identity.Joiner, known []v1alpha1.Peer) error {
 	if err := identity.CheckWorkerName(req.Name); err != nil {
-		return &wire.Refusal{Code: http.StatusConflict, Message: err.Error(), Hint: "choose another with --name"}
+		return &wire.Refusal{Code: http.StatusConflict, Message: err.Error(), Hint: "choose another name with --name"}
 	}
 	if err := apinames.CheckWorkerHasNoSAN(s.Store.Local(), string(req.Name)); err != nil { // before the token is spent
 		return err
 	}
 	taken := func() error {
 		return &wire.Refusal{
-			Code: http.StatusConflict, Message: fmt.Sprintf("worker %s: the cluster has a machine of that name or id", req.Name),
-			Hint: "choose another with --name; of a machine that is lost `skein remove` on a full peer frees the name",
+			Code: http.StatusConflict, Message: fmt.Sprintf("worker %s: the cluster already has a machine with that name or id", req.Name),
+			Hint: "choose another name with --name; if that machine is lost, `skein remove` on a full peer frees its name",
 		}
 	}
 	recorded := false
@@ -79,7 +79,7 @@ func (s *Server) checkWorkerIdentity(ctx context.Context, req identity.JoinReque
 		case err == nil:
 			return taken()
 		case !apierrors.IsNotFound(err):
-			return fmt.Errorf("look for a node of the worker's name: %w", err)
+			return fmt.Errorf("look for a node with the worker's name: %w", err)
 		}
 	}
 	req.Addresses = sourceOf(by)
@@ -150,7 +150,7 @@ func storeWorker(r *datadir.Record, c Applicant, b identity.WorkerBundle, keys m
 // be its own: with another it could pass for a server of somebody else.
 func (s *Server) SignWorker(name member.Name, id member.ServerID, at netip.Addr, request []byte) (*identity.WorkerBundle, error) {
 	if slices.ContainsFunc(s.Settings.ServiceCIDRs, func(r netip.Prefix) bool { return r.Contains(at) }) {
-		return nil, &wire.Refusal{Code: http.StatusForbidden, Message: fmt.Sprintf("worker %s comes from %s, which is an address of Services", name, at)}
+		return nil, &wire.Refusal{Code: http.StatusForbidden, Message: fmt.Sprintf("worker %s connects from %s, which is a Service address", name, at)}
 	}
 	if err := apinames.CheckWorkerHasNoSAN(s.Store.Local(), string(name), at.String()); err != nil {
 		return nil, err

@@ -38,7 +38,7 @@ func WaitForClock(ctx context.Context, made time.Time, log *slog.Logger, note fu
 	if !time.Now().Before(made) {
 		return nil
 	}
-	err := fmt.Errorf("the clock says %s, which is before the mesh was made (%s): waiting until it is set",
+	err := fmt.Errorf("the clock shows %s, which is before the cluster was created (%s): waiting until it is set",
 		time.Now().UTC().Format(time.DateTime), made.UTC().Format(time.DateTime))
 	log.ErrorContext(ctx, "the clock of this machine is wrong", "err", err)
 	note(err)
@@ -90,7 +90,7 @@ func (c *Certificates) RenewDue(ctx context.Context) error {
 	own := c.Own.Read()
 	all, renewed, err := c.Machine.Keys().Ensure(keyring, own.DescribeMachine(c.Machine.Addresses), time.Now())
 	if errors.Is(err, identity.ErrNotKept) { // the next start renews them again
-		c.Log.WarnContext(ctx, "the peer goes on with certificates that it cannot write", "err", err)
+		c.Log.WarnContext(ctx, "cannot save the certificates, using them from memory", "err", err)
 	} else if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (c *Certificates) RenewDue(ctx context.Context) error {
 	}
 	if err := datadir.WriteKubeconfig(c.Machine, keyring.CAPEM(identity.Serving), "admin", all[identity.UseAdmin]); err != nil {
 		// The peer does not need it.
-		c.Log.WarnContext(ctx, "kubeconfig of the administrator was not written", "err", err)
+		c.Log.WarnContext(ctx, "cannot write the admin kubeconfig", "err", err)
 	}
 	return nil
 }

@@ -127,7 +127,7 @@ func TestAPeerWaitsForItsClock(t *testing.T) {
 		go func() { ended <- WaitForClock(t.Context(), made, slog.New(slog.DiscardHandler), note) }()
 		time.Sleep(59 * time.Minute)
 		synctest.Wait()
-		if err := <-said; !strings.Contains(err.Error(), "the clock says 2000-01-01 00:00:00") || len(said) > 0 {
+		if err := <-said; !strings.Contains(err.Error(), "the clock shows 2000-01-01 00:00:00") || len(said) > 0 {
 			t.Errorf("before the clock is set it says %v, and %d notes more", err, len(said))
 		}
 		if err, last := <-ended, <-said; err != nil || last != nil || time.Now().Before(made) {

@@ -45,7 +45,7 @@ func (ro *Rotator) ServeKeys(ctx context.Context, l net.Listener) error {
 	return wire.ServePeers(ctx, l, ro.Log, func(conn *link.Conn) {
 		defer func() { _ = conn.Close() }()
 		if err := ro.answerKeyRequest(ctx, conn, &asking); err != nil {
-			ro.Log.DebugContext(ctx, "keys were not delivered", "to", conn.RemoteAddr(), "err", err)
+			ro.Log.DebugContext(ctx, "cannot deliver keys", "to", conn.RemoteAddr(), "err", err)
 		}
 	})
 }
@@ -83,7 +83,7 @@ func (ro *Rotator) answerKeyRequest(ctx context.Context, conn *link.Conn, asking
 	}
 	defer asking.addRequests(who, -1)
 	if asking.addRequests(who, 1) > maxKeyRequests {
-		return errors.New("it asks too much at a time")
+		return errors.New("too many concurrent requests")
 	}
 	if err := conn.SetDeadline(time.Now().Add(keysWithin)); err != nil {
 		return fmt.Errorf("set deadline: %w", err)
@@ -97,7 +97,7 @@ func (ro *Rotator) answerKeyRequest(ctx context.Context, conn *link.Conn, asking
 		return err
 	}
 	if reply.Keys != nil {
-		ro.Log.InfoContext(ctx, "gave the mesh's keys to a peer", "peer", conn.Remote().Name, "at", from.Addr())
+		ro.Log.InfoContext(ctx, "sent the cluster's keys to a peer", "peer", conn.Remote().Name, "at", from.Addr())
 	}
 	if err := wire.Write(conn, reply); err != nil {
 		return fmt.Errorf("send keys: %w", err)
@@ -122,7 +122,7 @@ func (ro *Rotator) chooseKeyReply(ctx context.Context, req keyRequest, to link.R
 		return reply, err
 	}
 	if r.Theft && r.Step != identity.StepDone && !mayGetKeys(r, to, from) {
-		ro.Log.WarnContext(ctx, "refused the new keys to a peer that asks from another address, or was not on record when the rotation began", "peer", to.Name, "from", from)
+		ro.Log.WarnContext(ctx, "denied the new keys to a peer that connects from a different address, or was not a member when the rotation began", "peer", to.Name, "from", from)
 		return reply, nil
 	}
 	b, err := k.Bundle()

@@ -85,7 +85,7 @@ func describeKeys(k *identity.Keyring) keyRequest {
 }
 
 // errOtherKey says that a peer has another key than it had when this one last knew it.
-var errOtherKey = errors.New("the peer there has another key than it had")
+var errOtherKey = errors.New("the peer's key has changed")
 
 func (f *Fetcher) askPeerForKeys(ctx context.Context, other identity.PeerAddress, have keyRequest) (reply keyReply, err error) {
 	creds := f.certs.Credentials(func(r link.Remote) error {
@@ -127,7 +127,7 @@ func (f *Fetcher) addressTowards(address string) netip.Addr {
 
 // errKeysReplaced ends a daemon that has missed a rotation: everything in it that was read or
 // checked by the old keys begins anew.
-var errKeysReplaced = errors.New("the mesh's keys were replaced while this peer was out of reach")
+var errKeysReplaced = errors.New("the cluster's keys were replaced while this peer was unreachable")
 
 // catchUpKeys takes over the keys that the mesh has made while this peer was out of reach, and
 // has use put them in force. It fails if the mesh has removed this peer. Without an
@@ -139,8 +139,8 @@ func (f *Fetcher) catchUpKeys(ctx context.Context, use func(old, k *identity.Key
 			return roster.ErrRemoved
 		}
 		if errors.Is(err, errOtherKey) {
-			f.log.WarnContext(ctx, "other peers have keys that this one does not know: after a theft all keys were made new without it, or those machines have joined anew; "+
-				"if the mesh does not take this peer back, `skein reset` and `skein join` do", "err", err)
+			f.log.WarnContext(ctx, "other peers have keys that this one does not know: all keys were replaced without it after a compromise, or those machines have rejoined; "+
+				"if the cluster does not accept this peer again, run `skein reset` and `skein join`", "err", err)
 		}
 		return nil
 	}
@@ -151,6 +151,6 @@ func (f *Fetcher) catchUpKeys(ctx context.Context, use func(old, k *identity.Key
 	if err != nil {
 		return err
 	}
-	f.log.InfoContext(ctx, "took over the keys that the mesh has made meanwhile", "generation", k.Generation)
+	f.log.InfoContext(ctx, "adopted the cluster's newer keys", "generation", k.Generation)
 	return use(old, k)
 }

@@ -93,7 +93,7 @@ func (ro *Rotator) Run(ctx context.Context) error {
 		var again <-chan time.Time
 		switch {
 		case err != nil && ctx.Err() == nil:
-			ro.Log.WarnContext(ctx, "the keys are not replaced yet, trying again", "err", err)
+			ro.Log.WarnContext(ctx, "key rotation has not finished, trying again", "err", err)
 			again = time.After(rotationRetry)
 		case r != nil:
 			again = time.After(r.NextLook(time.Now(), rotationCheck))
@@ -160,7 +160,7 @@ func (ro *Rotator) doRotationStep(ctx context.Context, r *identity.RotationRecor
 	if err := writeProgress(ctx, ro.Store, r, ro.Self, r.Step); err != nil {
 		return err
 	}
-	ro.Log.InfoContext(ctx, "keys of the mesh are being replaced", "step", r.Step, "theft", r.Theft)
+	ro.Log.InfoContext(ctx, "the cluster's keys are being replaced", "step", r.Step, "theft", r.Theft)
 	return nil
 }
 
@@ -175,7 +175,7 @@ func (ro *Rotator) findNextKeys(ctx context.Context, k *identity.Keyring, r *ide
 	case other == nil && err != nil:
 		return nil, err
 	case other == nil:
-		return nil, errors.New("no other peer gives the new keys")
+		return nil, errors.New("no other peer provides the new keys")
 	case other.Generation == k.Generation && other.Rotation != nil && other.Rotation.Next.ID() == r.Keys:
 		return other.Rotation.Next, nil
 	case other.Generation > k.Generation:
@@ -184,7 +184,7 @@ func (ro *Rotator) findNextKeys(ctx context.Context, k *identity.Keyring, r *ide
 		}
 		return nil, errKeysReplaced
 	}
-	return nil, errors.New("the others have keys of another rotation")
+	return nil, errors.New("the other peers have keys from a different rotation")
 }
 
 // useKeyring puts k in force in all components.
@@ -220,7 +220,7 @@ func (ro *Rotator) recordOwnKey(ctx context.Context) error {
 	if kept, err := ro.Fetcher.certs.Machine.Keys().Pair(identity.UsePeer); err != nil {
 		return err
 	} else if of, err := kept.Fingerprint(); err != nil || of != fingerprint { // the others would not know the next start
-		return errors.Join(errors.New("the new key is not on the disk"), err)
+		return errors.Join(errors.New("the new key is not on disk"), err)
 	}
 	patch, err := json.Marshal(map[string]any{"spec": map[string]any{"fingerprint": fingerprint}})
 	if err != nil {

@@ -32,7 +32,7 @@ func ReadRotation(view store.View) (*identity.RotationRecord, error) {
 	}
 	r := &identity.RotationRecord{}
 	if err := json.Unmarshal(e.Value, r); err != nil {
-		return nil, fmt.Errorf("decode the rotation of the keys: %w", err)
+		return nil, fmt.Errorf("decode the key rotation: %w", err)
 	}
 	return r, nil
 }
@@ -53,7 +53,7 @@ func writeProgress(ctx context.Context, s store.Store, r *identity.RotationRecor
 		return fmt.Errorf("encode progress: %w", err)
 	}
 	if _, err := s.Propose(ctx, store.Txn{Ops: []store.Op{{Key: RotationPeerKeys + string(name), Value: raw}}}); err != nil {
-		return fmt.Errorf("write down progress: %w", err)
+		return fmt.Errorf("save progress: %w", err)
 	}
 	return nil
 }
@@ -73,7 +73,7 @@ func (ro *Rotator) writeRotation(ctx context.Context, view store.View, r *identi
 		Compare: []store.Compare{unchanged}, Ops: append([]store.Op{{Key: rotationRecordKey, Value: raw}}, more...),
 	})
 	if err != nil {
-		return false, fmt.Errorf("write down the rotation: %w", err)
+		return false, fmt.Errorf("save the rotation: %w", err)
 	}
 	return res.Succeeded, nil
 }

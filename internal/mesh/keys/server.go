@@ -35,7 +35,7 @@ func (ro *Rotator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case http.MethodPut:
 		err = ro.finishRotation(r.Context())
 	default:
-		err = &wire.Refusal{Code: http.StatusMethodNotAllowed, Message: "only GET, POST and PUT are known"}
+		err = &wire.Refusal{Code: http.StatusMethodNotAllowed, Message: "only GET, POST and PUT are allowed"}
 	}
 	var reply *rotation.Status
 	if err == nil {
@@ -67,12 +67,12 @@ func (ro *Rotator) startRotation(ctx context.Context, theft bool) error {
 	k := ro.getKeyring().Load()
 	if last != nil && last.Step != identity.StepDone && !ro.haveKeysVanished(view, last) {
 		if theft && !last.Theft {
-			return &wire.Refusal{Code: http.StatusConflict, Message: "a rotation is under way whose new keys may be stolen, too: finish it first (`skein ca rotate --finish`)"}
+			return &wire.Refusal{Code: http.StatusConflict, Message: "a rotation is in progress whose new keys may also be compromised: finish it first (`skein ca rotate --finish`)"}
 		}
 		return nil
 	}
 	if last != nil && last.Step == identity.StepDone && k.ID() != last.Keys {
-		return errors.New("this peer does not have the mesh's newest keys yet: ask again in a moment")
+		return errors.New("this peer does not have the cluster's newest keys yet: try again in a moment")
 	}
 	r := &identity.RotationRecord{Step: identity.StepTrust, Theft: theft, Generation: k.Generation + 1, Started: time.Now().UTC().Truncate(time.Second)}
 	r.Since, r.Until = r.Started, r.Started.Add(identity.GivenUpAfter)
@@ -96,7 +96,7 @@ func (ro *Rotator) startRotation(ctx context.Context, theft bool) error {
 	ro.getKeyring().replaceKeyring(k)
 	held, err := ro.writeRotation(ctx, view, r, changes...)
 	if err == nil && !held {
-		err = &wire.Refusal{Code: http.StatusConflict, Message: "another rotation has begun at the same time"}
+		err = &wire.Refusal{Code: http.StatusConflict, Message: "another rotation started at the same time"}
 	}
 	return err
 }
@@ -142,7 +142,7 @@ func (ro *Rotator) listKeyHolders(ctx context.Context) ([]identity.PeerAddress, 
 	}
 	if len(silent) > 0 {
 		return nil, &wire.Refusal{Code: http.StatusConflict, Message: fmt.Sprintf(
-			"%s: no answer, and an old key that is left would let the thief in: start the machine, or take it out (`skein remove %s`); it can join anew later",
+			"%s: no answer, and any remaining old key would let the attacker in: start the machine, or remove it (`skein remove %s`); it can rejoin later",
 			strings.Join(silent, ", "), silent[0])}
 	}
 	return holders, nil
@@ -160,7 +160,7 @@ func (ro *Rotator) finishRotation(ctx context.Context) error {
 			return err
 		}
 		if r == nil || r.Step == identity.StepDone {
-			return &wire.Refusal{Code: http.StatusConflict, Message: "no rotation is under way"}
+			return &wire.Refusal{Code: http.StatusConflict, Message: "no rotation is in progress"}
 		}
 		now := time.Now().UTC().Truncate(time.Second)
 		if !now.Before(r.Until) {

@@ -41,7 +41,7 @@ func CheckDemotion(ctx context.Context, c datadir.Machine, onDisk func() string)
 	case len(around.Others) == 0:
 		return nil, refuseLastFull(c.Name)
 	case around.Here == nil:
-		return nil, hint.Add(fmt.Errorf("%s does not answer: it cannot hand over what it does", c.Name), "`skein start --detach` first")
+		return nil, hint.Add(fmt.Errorf("%s does not answer, so it cannot hand over its duties", c.Name), "run `skein start --detach` first")
 	}
 	if err := judgeDemotion(around.Here, c.Name); err != nil {
 		return nil, err
@@ -54,7 +54,7 @@ func CheckDemotion(ctx context.Context, c datadir.Machine, onDisk func() string)
 }
 
 func refuseLastFull(name string) error {
-	return hint.Add(fmt.Errorf("%s is the last full peer: no other has the cluster's state", name), "`skein promote` on a worker makes it another one")
+	return hint.Add(fmt.Errorf("%s is the last full peer: no other machine has the cluster's state", name), "run `skein promote` on a worker first")
 }
 
 // judgeDemotion returns why the mesh needs the named full peer as what it is.
@@ -79,7 +79,7 @@ func judgeDemotion(m *status.Mesh, name string) error {
 	case votes && voters == 1: // it hands its vote over when it stops
 		return nil
 	case loss != "":
-		return hint.Add(errors.New(loss), "start what does not answer; `skein remove NAME` takes out what is lost for good")
+		return hint.Add(errors.New(loss), "start the peers that do not answer; `skein remove NAME` removes one that is permanently lost")
 	}
 	return nil
 }
@@ -109,6 +109,6 @@ func checkNoVolumes(ctx context.Context, client kubernetes.Interface, node strin
 	}
 	return hint.Add(
 		fmt.Errorf("%s has volumes on its disk, which a worker cannot have: %s", node, strings.Join(names, ", ")),
-		"copy what is in them, and delete the claims and then their PersistentVolumes",
+		"copy their data, then delete the claims and their PersistentVolumes",
 	)
 }

@@ -66,7 +66,7 @@ func (l *leaving) drainNode(ctx context.Context) error {
 			if name := pod.Namespace + "/" + pod.Name; refusal != "" {
 				held[name], wait = refusal, evictPause
 				if told[name] != refusal {
-					l.say(name + " cannot end yet: " + refusal)
+					l.say(name + " cannot be evicted yet: " + refusal)
 				}
 			}
 		}
@@ -107,7 +107,7 @@ func (l *leaving) endPod(ctx context.Context, pod *corev1.Pod) (refusal string, 
 		cause, _ := apierrors.StatusCause(err, policyv1.DisruptionBudgetCause)
 		return cmp.Or(cause.Message, err.Error()), nil
 	}
-	return "", fmt.Errorf("end pod %s/%s: %w", pod.Namespace, pod.Name, err)
+	return "", fmt.Errorf("evict pod %s/%s: %w", pod.Namespace, pod.Name, err)
 }
 
 // explainDrain names the pods for which a drain has waited in vain, those first that a
@@ -122,9 +122,9 @@ func explainDrain(node string, pods []corev1.Pod, held map[string]string, why er
 			names = append(names, name)
 		}
 	}
-	err := fmt.Errorf("pods on %s have not ended: %s: %w", node, strings.Join(names[:min(len(names), 5)], ", "), why)
+	err := fmt.Errorf("pods on %s have not terminated: %s: %w", node, strings.Join(names[:min(len(names), 5)], ", "), why)
 	if len(held) > 0 {
-		return hint.Add(err, "let more pods of that workload run elsewhere, or say it with --force: that ends them all the same")
+		return hint.Add(err, "run more pods of that workload elsewhere, or use --force to terminate them anyway")
 	}
 	return err
 }

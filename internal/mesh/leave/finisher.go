@@ -40,7 +40,7 @@ func (f Finisher) FollowLeave(ctx context.Context) error {
 	for warned := false; sleep.For(ctx, leaveCheck) == nil; {
 		err := f.endLeave(ctx)
 		if err != nil && !warned {
-			f.Log.WarnContext(ctx, "a leave that was cut off is not undone yet, trying again", "err", err)
+			f.Log.WarnContext(ctx, "cannot roll back an interrupted leave yet, trying again", "err", err)
 		}
 		warned = err != nil
 	}
@@ -86,7 +86,7 @@ func (f Finisher) endLeave(ctx context.Context) error {
 	} else if err := l.undoLeave(ctx); err != nil {
 		return err
 	}
-	f.Log.InfoContext(ctx, "a leave that was cut off has been ended", "left", r.Final)
+	f.Log.InfoContext(ctx, "resolved an interrupted leave", "left", r.Final)
 	return removeLeaveRecord(f.Machine.DataDir)
 }
 
@@ -113,7 +113,7 @@ func (f Finisher) FollowRemovals(ctx context.Context) error {
 		}
 		for name, progress := range cutOff {
 			if err := f.endRemoval(ctx, name, progress); err != nil {
-				f.Log.WarnContext(ctx, "a removal that was cut off is not ended yet, trying again", "peer", name, "err", err)
+				f.Log.WarnContext(ctx, "cannot resolve an interrupted removal yet, trying again", "peer", name, "err", err)
 			}
 		}
 	}
@@ -135,6 +135,6 @@ func (f Finisher) endRemoval(ctx context.Context, name string, progress leaveRec
 	if err := end(ctx); err != nil {
 		return err
 	}
-	f.Log.InfoContext(ctx, "a removal that was cut off has been ended", "peer", name, "removed", progress.Final)
+	f.Log.InfoContext(ctx, "resolved an interrupted removal", "peer", name, "removed", progress.Final)
 	return nil
 }

@@ -28,7 +28,7 @@ func (s *Surroundings) CanLeave() error {
 		return datadir.ExplainGone(s.Gone, member.Name(s.Name))
 	case len(s.Others) == 0:
 		return hint.Add(
-			fmt.Errorf("%s is the cluster's only peer: nobody could take over", s.Name),
+			fmt.Errorf("%s is the cluster's only peer: no other peer could take over", s.Name),
 			"`skein stop` stops it; `skein reset --yes` removes the cluster with all its data",
 		)
 	case s.There == nil && s.Here != nil && !s.Here.Quorum:
@@ -36,7 +36,7 @@ func (s *Surroundings) CanLeave() error {
 	case s.There == nil:
 		return hint.Add(
 			fmt.Errorf("no other peer answers: %s", strings.Join(s.Others, ", ")),
-			"start one of them first; `skein remove NAME` takes out one that is lost for good",
+			"start one of them first; `skein remove NAME` removes one that is permanently lost",
 		)
 	case !s.There.Quorum:
 		return s.There.CheckQuorum()
@@ -120,7 +120,7 @@ func (l *leaving) askNext() error {
 	l.helpersAsked++
 	var err error
 	if l.client, err = kubernetes.NewForConfig(cfg); err != nil {
-		return fmt.Errorf("make client: %w", err)
+		return fmt.Errorf("create client: %w", err)
 	}
 	l.peers, err = roster.NewClient(cfg)
 	return err
@@ -185,11 +185,11 @@ func (l *leaving) runLeave(ctx context.Context) error {
 // leaveOrAbandon is leave, but the undo and the last steps, which outlast ctx, end with outer.
 func (l *leaving) leaveOrAbandon(ctx, outer context.Context) error {
 	if err := l.drainAndResign(ctx); err != nil {
-		l.say(l.name + " stays: undoing what was done")
+		l.say(l.name + " stays in the cluster: rolling back")
 		ctx, cancel := context.WithTimeout(outer, undoWithin)
 		defer cancel()
 		if undo := l.undoLeave(ctx); undo != nil {
-			return errors.Join(err, hint.Add(fmt.Errorf("undo: %w", undo), "the mesh itself goes on trying to undo it"))
+			return errors.Join(err, hint.Add(fmt.Errorf("roll back: %w", undo), "the cluster keeps trying to roll it back"))
 		}
 		return err
 	}
@@ -197,7 +197,7 @@ func (l *leaving) leaveOrAbandon(ctx, outer context.Context) error {
 	ctx, cancel := context.WithTimeout(outer, undoWithin)
 	defer cancel()
 	if err := l.retryUntilDone(ctx, l.completeLeave); err != nil {
-		return hint.Add(err, "say it again: what is done stays done")
+		return hint.Add(err, "run the command again: it resumes where it stopped")
 	}
 	return nil
 }
@@ -220,7 +220,7 @@ func (l *leaving) drainAndResign(ctx context.Context) error {
 		return err
 	}
 	if l.kubeletRuns {
-		l.say("ending the pods of " + l.name)
+		l.say("evicting the pods of " + l.name)
 		if err := l.tryHelpers(ctx, l.cordonNode); err != nil {
 			return err
 		}
@@ -255,7 +255,7 @@ func (l *leaving) markLeaving(ctx context.Context, yes bool) error {
 	patch := fmt.Appendf(nil, `{"spec":{"leaving":%t}}`, yes)
 	_, err := l.peers.Patch(ctx, l.name, types.MergePatchType, patch, metav1.PatchOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("mark peer %s as leaving: %t: %w", l.name, yes, err)
+		return fmt.Errorf("mark peer %s as leaving=%t: %w", l.name, yes, err)
 	}
 	return nil
 }
@@ -357,7 +357,7 @@ func (l *leaving) setUnschedulable(ctx context.Context, yes bool) error {
 	patch := fmt.Appendf(nil, `{"spec":{"unschedulable":%t}}`, yes)
 	_, err := l.client.CoreV1().Nodes().Patch(ctx, l.name, types.MergePatchType, patch, metav1.PatchOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("make node %s unschedulable: %t: %w", l.name, yes, err)
+		return fmt.Errorf("mark node %s as unschedulable=%t: %w", l.name, yes, err)
 	}
 	return nil
 }
@@ -370,7 +370,7 @@ func (l *leaving) waitNoVote(ctx context.Context) error {
 			return err
 		}
 		if err := sleep.For(ctx, 100*time.Millisecond); err != nil {
-			return fmt.Errorf("wait until %s has no part in the log (it is %s): %w", l.name, kind, err)
+			return fmt.Errorf("wait until %s has left the store (it is %s): %w", l.name, kind, err)
 		}
 	}
 }
@@ -393,8 +393,8 @@ func checkNoUpgrade(m *status.Mesh) error {
 	if m.Upgrading == "" {
 		return nil
 	}
-	return hint.Add(fmt.Errorf("the mesh is being upgraded: %s tries a new program", m.Upgrading),
-		"say this again when `skein upgrade` has ended; if that peer is lost, its turn ends within some minutes")
+	return hint.Add(fmt.Errorf("the cluster is being upgraded: %s is trying a new binary", m.Upgrading),
+		"run this again when `skein upgrade` has finished; if that peer is lost, its turn expires within a few minutes")
 }
 
 // waitNoUpgrade waits until no peer restarts for an upgrade. One may have begun while pods were ended.
@@ -405,7 +405,7 @@ func waitNoUpgrade(ctx context.Context, client kubernetes.Interface, say func(st
 			return err
 		}
 		if first {
-			say("waiting for " + m.Upgrading + ", which restarts for an upgrade")
+			say("waiting for " + m.Upgrading + ", which is restarting for an upgrade")
 		}
 		if sleep.For(ctx, helpPause) != nil {
 			return checkNoUpgrade(m)

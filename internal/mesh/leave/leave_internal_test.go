@@ -103,7 +103,7 @@ func TestADisruptionBudgetHoldsUpALeaveUnlessItIsForced(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "default/db-0 ("+budget+")") {
 			t.Errorf("got %v, want the pod and its budget", err)
 		}
-		if !slices.Equal(said, []string{"default/db-0 cannot end yet: " + budget}) {
+		if !slices.Equal(said, []string{"default/db-0 cannot be evicted yet: " + budget}) {
 			t.Errorf("said %q, want once what is waited for", said)
 		}
 		if left := podNames(t, client); len(left) != 2 {

@@ -32,21 +32,21 @@ func readLeaveRecord(dataDir string) (*leaveRecord, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read how far the leave has come: %w", err)
+		return nil, fmt.Errorf("read leave progress: %w", err)
 	}
 	return r, nil
 }
 
 func (r *leaveRecord) writeRecord(dataDir string) error {
 	if err := statefile.Write(filepath.Join(dataDir, datadir.LeaveFile), r, statefile.Synced|statefile.IfChanged); err != nil {
-		return fmt.Errorf("write down how far the leave has come: %w", err)
+		return fmt.Errorf("save leave progress: %w", err)
 	}
 	return nil
 }
 
 func removeLeaveRecord(dataDir string) error {
 	if err := atomicfile.Remove(filepath.Join(dataDir, datadir.LeaveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove the record of the leave: %w", err)
+		return fmt.Errorf("remove the leave record: %w", err)
 	}
 	return nil
 }

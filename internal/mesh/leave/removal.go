@@ -34,16 +34,16 @@ func (l *leaving) keepOnPeer(ctx context.Context, r *leaveRecord) error {
 	if r != nil {
 		raw, err := json.Marshal(removalRecord{*r, metav1.Duration{Duration: removeWithin + 2*undoWithin}})
 		if err != nil {
-			return fmt.Errorf("encode how far the removal has come: %w", err)
+			return fmt.Errorf("encode removal progress: %w", err)
 		}
 		value = string(raw)
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": map[string]any{removalAnnotation: value}}})
 	if err != nil {
-		return fmt.Errorf("encode how far the removal has come: %w", err)
+		return fmt.Errorf("encode removal progress: %w", err)
 	}
 	if _, err := l.peers.Patch(ctx, l.name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("write down how far the removal has come: %w", err)
+		return fmt.Errorf("save removal progress: %w", err)
 	}
 	return nil
 }

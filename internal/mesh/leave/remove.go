@@ -40,7 +40,7 @@ func Remove(ctx context.Context, cfg *rest.Config, name string, force bool, say 
 		return err
 	}
 	if m.Answered == name {
-		return hint.Add(fmt.Errorf("%s is the peer that answers here", name), "`skein leave` on that machine takes it out in order")
+		return hint.Add(fmt.Errorf("%s is the peer that you are connected to", name), "`skein leave` on that machine removes it gracefully")
 	}
 	if err := m.CheckQuorum(); err != nil {
 		return err
@@ -59,7 +59,7 @@ func Remove(ctx context.Context, cfg *rest.Config, name string, force bool, say 
 	if err := l.findHelpers(ctx, cfg); err != nil {
 		return err
 	}
-	state := "not seen by anybody"
+	state := "not seen by any peer"
 	if i := slices.IndexFunc(m.Peers, func(p status.Peer) bool { return p.Name == name }); i >= 0 {
 		p := m.Peers[i]
 		lost := p.Health == string(member.Dead) || p.Health == string(member.Left)
@@ -71,24 +71,24 @@ func Remove(ctx context.Context, cfg *rest.Config, name string, force bool, say 
 	}
 	say(fmt.Sprintf("removing %s (%s)", name, state))
 	if !l.kubeletRuns {
-		say("be sure that the machine is off: if it only cannot be reached, its pods run twice from now on")
+		say("make sure that the machine is off: if it is only unreachable, its pods will run twice")
 	}
 	ctx, cancel := context.WithTimeout(ctx, removeWithin)
 	defer cancel()
 	if err := l.runLeave(ctx); err != nil {
 		return err
 	}
-	say(name + " is removed; should the machine come back, it finds that out and ends its pods. `skein token create` lets another take its place")
+	say(name + " is removed; if the machine comes back, it will notice and stop its pods. Use `skein token create` to add a replacement")
 	return nil
 }
 
 func refuseLive(p status.Peer) error {
 	if p.Health == string(member.Suspect) {
-		return hint.Add(fmt.Errorf("%s was there a moment ago", p.Name), "say this again in some seconds, when the mesh knows whether it is dead")
+		return hint.Add(fmt.Errorf("%s was reachable a moment ago", p.Name), "try again in a few seconds, when the cluster knows whether it is dead")
 	}
 	return hint.Add(
-		fmt.Errorf("%s is not dead but %s: its pods run", p.Name, p.Health),
-		"`skein leave` on that machine takes it out in order; with --force it is done from here",
+		fmt.Errorf("%s is not dead but %s: its pods are running", p.Name, p.Health),
+		"`skein leave` on that machine removes it gracefully; --force removes it from here",
 	)
 }
 
@@ -110,7 +110,7 @@ func (l *leaving) findHelpers(ctx context.Context, cfg *rest.Config) error {
 		_, err = l.client.CoreV1().Nodes().Get(ctx, l.name, metav1.GetOptions{})
 	}
 	if apierrors.IsNotFound(err) {
-		return hint.Add(fmt.Errorf("the mesh has no peer %s", l.name), "`skein status` shows all")
+		return hint.Add(fmt.Errorf("the cluster has no peer %s", l.name), "`skein status` lists all peers")
 	}
 	if err != nil {
 		return fmt.Errorf("look for peer %s: %w", l.name, err)
@@ -175,13 +175,13 @@ func describeFate(pods []corev1.Pod, bound map[types.NamespacedName]bool) string
 	}
 	var parts []string
 	if moved > 0 {
-		parts = append(parts, fmt.Sprintf("pods that start anew on other machines, without what they had on its disk: %d", moved))
+		parts = append(parts, fmt.Sprintf("pods that will restart on other machines, without their local data: %d", moved))
 	}
 	if len(waiting) > 0 {
-		parts = append(parts, "pods that stay Pending without their volumes, which are on its disk: "+strings.Join(waiting, ", ")+" (deleting claim and pod gives the data up)")
+		parts = append(parts, "pods that will stay Pending, because their volumes are on its disk: "+strings.Join(waiting, ", ")+" (deleting the claim and the pod discards the data)")
 	}
 	if len(lost) > 0 {
-		parts = append(parts, "pods that are lost, for no workload makes them anew: "+strings.Join(lost, ", "))
+		parts = append(parts, "pods that will be lost, because no workload recreates them: "+strings.Join(lost, ", "))
 	}
 	return strings.Join(parts, "; ")
 }
@@ -191,11 +191,11 @@ func removeWitness(ctx context.Context, cfg *rest.Config, m *status.Mesh, w stat
 	voters := slices.DeleteFunc(slices.Clone(m.Peers), func(p status.Peer) bool { return !p.Votes() })
 	if silent := slices.DeleteFunc(slices.Clone(voters), func(p status.Peer) bool { return p.Answers }); 2*len(silent) >= len(voters) && w.Votes() {
 		return hint.Add(fmt.Errorf("%s is needed: %d of the %d other voters do not answer", w.Name, len(silent), len(voters)),
-			"start what does not answer, or `skein remove` that first")
+			"start the voters that do not answer, or `skein remove` them first")
 	}
 	client, err := kubernetes.NewForConfig(cfg)
 	if err != nil {
-		return fmt.Errorf("make client: %w", err)
+		return fmt.Errorf("create client: %w", err)
 	}
 	say("removing the witness " + w.Name)
 	if err := client.Discovery().RESTClient().Delete().AbsPath(identity.WitnessPath).Param("id", w.ServerID).Do(ctx).Error(); err != nil {
@@ -206,11 +206,11 @@ func removeWitness(ctx context.Context, cfg *rest.Config, m *status.Mesh, w stat
 	for {
 		now, err := roster.MeshStatus(ctx, client)
 		if err == nil && !slices.ContainsFunc(now.Witnesses, func(p status.Peer) bool { return p.ServerID == w.ServerID }) {
-			say(w.Name + " is removed; " + now.Outlook + ". `skein token create --witness` lets another take its place")
+			say(w.Name + " is removed; " + now.Outlook + ". Use `skein token create --witness` to add a replacement")
 			return nil
 		}
 		if err := sleep.For(ctx, helpPause); err != nil {
-			return hint.Add(fmt.Errorf("wait until %s has no vote: %w", w.Name, err), "the mesh takes it away by itself when the other voters answer")
+			return hint.Add(fmt.Errorf("wait until %s has no vote: %w", w.Name, err), "the cluster removes its vote automatically when the other voters answer")
 		}
 	}
 }

@@ -44,12 +44,12 @@ func (s Scaler) CheckRemovals(ctx context.Context) func(name string) error {
 // run on without its daemon.
 func checkRemoval(m *status.Mesh, name string) error {
 	if !m.Quorum {
-		return errors.New("the mesh has no quorum")
+		return errors.New("the cluster has no quorum")
 	}
 	if slices.ContainsFunc(m.Peers, func(p status.Peer) bool {
 		return p.Name == name && !p.Stranger && (p.Health == string(member.Stopped) || p.Health == string(member.Restarting))
 	}) {
-		return errors.New("its daemon is stopped or restarts, and its pods run on")
+		return errors.New("its daemon is stopped or restarting, and its pods are still running")
 	}
 	if !slices.ContainsFunc(m.Peers, func(p status.Peer) bool { return p.Name == name && !p.Worker && !p.Stranger }) {
 		return nil
@@ -64,11 +64,11 @@ func checkRemoval(m *status.Mesh, name string) error {
 		case p.Answers && p.Health == string(member.Alive) && p.Raft != "none" && p.Frozen == "" && !p.Diverged:
 			well++
 		case p.Raft == "voter" || p.Raft == "leader":
-			return fmt.Errorf("it is a full peer, and the voter %s is not well", p.Name)
+			return fmt.Errorf("it is a full peer, and the voter %s is not healthy", p.Name)
 		}
 	}
 	if well < keptFullPeers {
-		return fmt.Errorf("it is a full peer, and the store's quorum needs %d others that are well", keptFullPeers)
+		return fmt.Errorf("it is a full peer, and the store's quorum needs %d other healthy ones", keptFullPeers)
 	}
 	return nil
 }

@@ -15,9 +15,9 @@ func TestTheAutoscalerNeverTakesWhatTheQuorumNeeds(t *testing.T) {
 		{"VVVN", "b", "<nil>"},
 		{"VVVv", "d", "<nil>"},
 		{"VVVNn", "b", "<nil>"},
-		{"VVVW", "b", "needs 3 others"},
-		{"VVVn", "b", "needs 3 others"},
-		{"VVVVv", "b", "the voter e is not well"},
+		{"VVVW", "b", "needs 3 other healthy"},
+		{"VVVn", "b", "needs 3 other healthy"},
+		{"VVVVv", "b", "the voter e is not healthy"},
 		{"VVVVV", "a", "the autoscaler itself"},
 	} {
 		m := &status.Mesh{Quorum: true, Answered: "a"}

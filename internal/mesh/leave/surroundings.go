@@ -119,7 +119,7 @@ func (s *Surroundings) Loss() string {
 		if len(s.Others) == 0 {
 			return ""
 		}
-		return fmt.Sprintf("%s may need it: nobody answers who could say that the mesh can do without", strings.Join(s.Others, ", "))
+		return fmt.Sprintf("%s may need it: no peer answers that could confirm that the cluster works without it", strings.Join(s.Others, ", "))
 	}
 	return describeLoss(m, s.Name)
 }
@@ -150,7 +150,7 @@ func describeFinalLoss(m *status.Mesh, name string) string {
 	if !votes || len(others) == 0 || voters-1 > voters/2 {
 		return ""
 	}
-	return fmt.Sprintf("%s could never change anything again: the vote of %s cannot be replaced without it", strings.Join(others, ", "), name)
+	return fmt.Sprintf("%s would lose quorum permanently: the vote of %s cannot be reassigned without it", strings.Join(others, ", "), name)
 }
 
 // describeLoss says what stops in the mesh when the named peer goes without a
@@ -178,12 +178,12 @@ func describeLoss(m *status.Mesh, name string) string {
 	if !votes || len(rest) == 0 || left > len(voters)/2 {
 		return ""
 	}
-	stops := strings.Join(rest, ", ") + " can change nothing and start no pod without it"
+	stops := strings.Join(rest, ", ") + " cannot make changes or start pods without it"
 	if len(voters) == 1 {
 		return fmt.Sprintf("%s is the only voter: %s", name, stops)
 	}
 	if len(silent) == 0 {
-		return fmt.Sprintf("%s is one of %d voters, of which a majority must run: %s", name, len(voters), stops)
+		return fmt.Sprintf("%s is one of %d voters, a majority of which must be running: %s", name, len(voters), stops)
 	}
 	return fmt.Sprintf("%d of %d voters do not answer (%s), so %s is needed: %s", len(silent), len(voters), strings.Join(silent, ", "), name, stops)
 }

@@ -36,10 +36,10 @@ func TestWhatAPeerTakesAlongWhenItGoes(t *testing.T) {
 		{"alone nobody misses it", "a*", ""},
 		{"one of three voters can go", "a* b c", ""},
 		{"a non-voter can", "a- b* c", ""},
-		{"the only voter", "a* b- c-", "a is the only voter: b, c can change nothing and start no pod without it"},
+		{"the only voter", "a* b- c-", "a is the only voter: b, c cannot make changes or start pods without it"},
 		{"nobody is left who could miss it", "a* b-!", ""},
-		{"one of two that are left of three", "a* b c!", "1 of 3 voters do not answer (c), so a is needed: b can change nothing and start no pod without it"},
-		{"one of two voters", "a* b", "a is one of 2 voters, of which a majority must run: b can change nothing and start no pod without it"},
+		{"one of two that are left of three", "a* b c!", "1 of 3 voters do not answer (c), so a is needed: b cannot make changes or start pods without it"},
+		{"one of two voters", "a* b", "a is one of 2 voters, a majority of which must be running: b cannot make changes or start pods without it"},
 	} {
 		if got := describeLoss(meshOf(c.mesh, time.Now()), "a"); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.rule, got, c.want)
@@ -70,7 +70,7 @@ func TestAMachineThatWasReplacedIsNotTakenForTheNewOne(t *testing.T) {
 }
 
 func TestWhatAMeshLosesForGoodWithThePeersData(t *testing.T) {
-	const lost = " could never change anything again: the vote of a cannot be replaced without it"
+	const lost = " would lose quorum permanently: the vote of a cannot be reassigned without it"
 	for _, c := range []struct{ rule, mesh, want string }{
 		{"alone", "a*", ""},
 		{"a non-voter", "a- b*!", ""},
@@ -95,9 +95,9 @@ func TestWhatBecomesOfThePodsOfALostMachine(t *testing.T) {
 	db.Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data-db-0"}}}}
 	pods := []corev1.Pod{*podOf("web", set("ReplicaSet")), *podOf("agent", set("DaemonSet")), *podOf("lone", nil), *done, *db}
 	bound := map[types.NamespacedName]bool{{Namespace: db.Namespace, Name: "data-db-0"}: true}
-	want := "pods that start anew on other machines, without what they had on its disk: 1; " +
-		"pods that stay Pending without their volumes, which are on its disk: default/db-0 (deleting claim and pod gives the data up); " +
-		"pods that are lost, for no workload makes them anew: default/lone"
+	want := "pods that will restart on other machines, without their local data: 1; " +
+		"pods that will stay Pending, because their volumes are on its disk: default/db-0 (deleting the claim and the pod discards the data); " +
+		"pods that will be lost, because no workload recreates them: default/lone"
 	if got := describeFate(pods, bound); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -112,7 +112,7 @@ func TestNobodyLeavesDuringAnUpgrade(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.There.Upgrading = "p1"
-	if err := s.CanLeave(); err == nil || !strings.Contains(err.Error(), "p1 tries a new program") {
+	if err := s.CanLeave(); err == nil || !strings.Contains(err.Error(), "p1 is trying a new binary") {
 		t.Errorf("got %v, want a refusal that names p1", err)
 	}
 }

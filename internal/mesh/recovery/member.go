@@ -89,7 +89,7 @@ func (m *Member) Settle(ctx context.Context) error {
 		return err
 	}
 	// Without this peer there may be no quorum to ask, and its data may be back.
-	m.Log.WarnContext(ctx, "the mesh cannot let this peer in as a new server yet, trying the old one's data", "err", err)
+	m.Log.WarnContext(ctx, "the cluster cannot admit this peer as a new server yet, trying its old data", "err", err)
 	return nil
 }
 
@@ -100,7 +100,7 @@ func (m *Member) HandleEnd(ctx context.Context, err error) error {
 	case errors.Is(err, roster.ErrRemoved):
 		return err
 	case errors.Is(err, raftstore.ErrOtherVersion):
-		return parts.Fatal(hint.Add(err, "start the version of skein that ran here last; nothing was changed"))
+		return parts.Fatal(hint.Add(err, "start the version of skein that last ran here; nothing was changed"))
 	case errors.Is(err, raftstore.ErrLost) && !errors.Is(err, parts.ErrEndless) && ctx.Err() == nil:
 		return m.rejoinAsNewServer(ctx, err)
 	}
@@ -108,7 +108,7 @@ func (m *Member) HandleEnd(ctx context.Context, err error) error {
 }
 
 // errForgotten ends a daemon whose peer the mesh has never known: the next start asks to be let in again.
-var errForgotten = errors.New("the mesh has lost the writes in which this peer joined")
+var errForgotten = errors.New("the cluster has lost the record of this peer's join")
 
 // Follow ends the peer once the others have removed it, or have gone on without it
 // in a new incarnation. They do not speak to it then, so it asks while it hears of no leader,

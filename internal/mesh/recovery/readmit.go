@@ -42,20 +42,20 @@ func (m *Member) askReadmission(ctx context.Context) error {
 		}
 		if final, ok := errors.AsType[*wire.Refusal](err); ok && final.Code == http.StatusConflict {
 			return parts.Fatal(hint.Add(
-				fmt.Errorf("peer %s joined in writes that the mesh has lost, and cannot come back by itself: %w", m.Own.Read().Name, err),
-				"its containers run on; `skein reset --yes` ends them, then `skein join` lets the machine in anew",
+				fmt.Errorf("the cluster has lost the record of peer %s, which cannot rejoin automatically: %w", m.Own.Read().Name, err),
+				"its containers keep running; `skein reset --yes` stops them, then `skein join` joins the machine again",
 			))
 		}
 		errs = append(errs, fmt.Errorf("ask %s: %w", other.Name, err))
 	}
-	return fmt.Errorf("come back to a mesh that has lost the writes in which this peer joined: %w", errors.Join(errs...))
+	return fmt.Errorf("rejoin a cluster that has lost this peer's record: %w", errors.Join(errs...))
 }
 
 // callReadmit asks the peer that cfg names at join.ReadmitPath. What that refuses is a *refusal.
 func callReadmit(ctx context.Context, cfg *rest.Config, verb, fingerprint string, body []byte, reply *join.KnownReply) error {
 	client, err := kubernetes.NewForConfig(cfg)
 	if err != nil {
-		return fmt.Errorf("make client: %w", err)
+		return fmt.Errorf("create client: %w", err)
 	}
 	code := 0
 	req := client.Discovery().RESTClient().Verb(verb).AbsPath(join.ReadmitPath)

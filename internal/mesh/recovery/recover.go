@@ -33,7 +33,7 @@ type Recovery struct {
 // all of them may be asked at once.
 func Plan(m *status.Mesh, here string) (*Recovery, error) {
 	if m.Quorum {
-		return nil, errors.New("the mesh has a quorum: there is nothing to recover")
+		return nil, errors.New("the cluster has a quorum: there is nothing to recover")
 	}
 	var plan Recovery
 	var own, best *status.Peer
@@ -61,7 +61,7 @@ func Plan(m *status.Mesh, here string) (*Recovery, error) {
 			best = &m.Peers[i]
 		}
 	}
-	why := "`skein status` says what keeps them from it"
+	why := "`skein status` shows what prevents it"
 	for _, w := range m.Witnesses {
 		plan.Witnesses = append(plan.Witnesses, w.Name)
 		if w.Votes() {
@@ -69,26 +69,26 @@ func Plan(m *status.Mesh, here string) (*Recovery, error) {
 		}
 		if w.Votes() && w.Answers {
 			answering++
-			why = "if they have none in a minute, the witness lacks entries that this peer needs: start the other peer, or stop the witness and say this again, which gives up all writes since " + here + " was last there"
+			why = "if there is no leader in a minute, the witness lacks entries that this peer needs: start the other peer, or stop the witness and run this again, which discards all writes since " + here + " was last online"
 		}
 	}
 	switch {
 	case own == nil || own.LogEnd == nil:
-		return nil, fmt.Errorf("the store of %s does not say how far its log reaches", here)
+		return nil, fmt.Errorf("the store of %s does not report its last log entry", here)
 	case own.Frozen != "":
 		return nil, fmt.Errorf("%s cannot read the end of its log: %s", here, own.Frozen)
 	case voters > 0 && answering > voters/2:
-		return nil, hint.Add(fmt.Errorf("%d of %d voters answer: that is a quorum, they elect a leader by themselves", answering, voters), why)
+		return nil, hint.Add(fmt.Errorf("%d of %d voters answer: that is a quorum, so they will elect a leader on their own", answering, voters), why)
 	case own.LogEnd.Compare(*best.LogEnd) < 0:
 		return nil, hint.Add(
-			fmt.Errorf("%s has writes that %s lacks: its log reaches to entry %d of term %d, here to %d of %d",
+			fmt.Errorf("%s has writes that %s lacks: its log ends at entry %d of term %d, this peer's at %d of %d",
 				best.Name, here, best.LogEnd.Index, best.LogEnd.Term, own.LogEnd.Index, own.LogEnd.Term),
-			"say `skein recover` on "+best.Name,
+			"run `skein recover` on "+best.Name,
 		)
 	case best != own:
 		return nil, hint.Add(
-			fmt.Errorf("%s has the same writes as %s, and only one peer may recover the mesh: the first by name", best.Name, here),
-			"say `skein recover` on "+best.Name+"; this peer then joins by itself",
+			fmt.Errorf("%s has the same writes as %s, and only one peer may recover the cluster: the first by name", best.Name, here),
+			"run `skein recover` on "+best.Name+"; this peer then rejoins automatically",
 		)
 	}
 	return &plan, nil
@@ -108,12 +108,12 @@ func isBetterSurvivor(p, other *status.Peer) bool {
 
 // String says what the recovery does, and what it rests on.
 func (r *Recovery) String() string {
-	out := "the mesh goes on from this peer alone, with all that it has; writes of the last moment that only others had are lost"
+	out := "the cluster continues from this peer's data alone; recent writes that only other peers had are lost"
 	if len(r.Lost) > 0 {
-		out += fmt.Sprintf(". Be sure that %s cannot work on together somewhere else: what they write there would be lost once they meet this mesh", strings.Join(slices.Concat(r.Lost, r.Witnesses), ", "))
+		out += fmt.Sprintf(". Make sure that %s cannot keep running together elsewhere: their writes would be lost when they reconnect to this cluster", strings.Join(slices.Concat(r.Lost, r.Witnesses), ", "))
 	}
 	if len(r.Witnesses) > 0 {
-		out += ". If this peer was away before the other was lost, all writes since then are lost, whatever the witness has; that must join anew"
+		out += ". If this peer was offline before the other was lost, all writes since then are lost, whatever the witness has; the witness must join again"
 	}
 	return out
 }
@@ -127,7 +127,7 @@ func Request(c datadir.Machine) error {
 	}
 	path := filepath.Join(c.DataDir, datadir.RecoverFile)
 	if err := statefile.Write(path, keyring.Cluster.Recovered(), statefile.Synced|statefile.IfChanged); err != nil {
-		return fmt.Errorf("write down that the mesh is to be recovered: %w", err)
+		return fmt.Errorf("save the recovery request: %w", err)
 	}
 	return nil
 }
@@ -143,17 +143,17 @@ func CarryOut(c datadir.Machine, r *datadir.Record, keyring *identity.Keyring) e
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("read how the mesh is to be recovered: %w", err)
+		return fmt.Errorf("read the recovery request: %w", err)
 	}
 	if _, err := raftstore.Recover(raftstore.Config{Dir: filepath.Join(c.DataDir, datadir.RaftDir), ServerID: r.ServerID, Name: r.Name}, next.Incarnation); err != nil {
-		return parts.Fatal(errors.Join(fmt.Errorf("recover the mesh from this peer: nothing was changed: %w", err), atomicfile.Remove(path)))
+		return parts.Fatal(errors.Join(fmt.Errorf("recover the cluster from this peer: nothing was changed: %w", err), atomicfile.Remove(path)))
 	}
 	if err := c.Keys().SetCluster(next); err != nil {
 		return err
 	}
 	keyring.Cluster = next
 	if err := atomicfile.Remove(path); err != nil {
-		return fmt.Errorf("write down that the mesh was recovered: %w", err)
+		return fmt.Errorf("record that the cluster was recovered: %w", err)
 	}
 	return nil
 }

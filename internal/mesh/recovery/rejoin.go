@@ -23,7 +23,7 @@ import (
 )
 
 // errBeginsAnew ends a daemon that the guard must start again as another server.
-var errBeginsAnew = errors.New("the peer begins anew as another server of the store")
+var errBeginsAnew = errors.New("the peer is starting over as a new server of the store")
 
 // rejoinAsNewServer makes this peer a new server of the store, because the data of the
 // one it was are lost, and with them the votes and entries that it has
@@ -37,7 +37,7 @@ func (m *Member) rejoinAsNewServer(ctx context.Context, lost error) error {
 		return m.acceptLoss(filepath.Join(m.Machine.DataDir, datadir.RaftDir), lost)
 	}
 	if err := m.becomeNewServer(ctx); err != nil {
-		return fmt.Errorf("%w; come back as a new server: %w; go on alone: %w", lost, err, others)
+		return fmt.Errorf("%w; rejoin as a new server: %w; continue alone: %w", lost, err, others)
 	}
 	return errors.Join(errBeginsAnew, lost)
 }
@@ -96,7 +96,7 @@ func (m *Member) askVoters(ctx context.Context) error {
 	for _, other := range m.Own.Read().Seeds {
 		there, err := roster.AskMesh(ctx, m.Keys.ConfigForPeer(other))
 		if err != nil {
-			return fmt.Errorf("ask %s who else votes: %w", other.Name, err)
+			return fmt.Errorf("ask %s for the other voters: %w", other.Name, err)
 		}
 		if !slices.Equal(there.Store.Voters, []string{string(m.Own.Read().ServerID)}) {
 			return fmt.Errorf("%s knows of other voters: %v", other.Name, there.Store.Voters)
@@ -109,25 +109,25 @@ func (m *Member) askVoters(ctx context.Context) error {
 // the operator has said so, and else says what can be done.
 func (m *Member) acceptLoss(dir string, lost error) error {
 	accept := filepath.Join(m.Machine.DataDir, datadir.AcceptFile)
-	remedy := "put back " + dir + " (is its disk mounted?) and say `skein start`; " + adviseWithoutData(m.Own.Read().Seeds)
+	remedy := "restore " + dir + " (is its disk mounted?) and run `skein start`; " + adviseWithoutData(m.Own.Read().Seeds)
 	if errors.Is(lost, raftstore.ErrDamaged) {
 		if _, err := os.Stat(accept); err == nil {
 			if err := errors.Join(raftstore.Salvage(dir), atomicfile.Remove(accept)); err != nil {
 				return err
 			}
-			return fmt.Errorf("%w; the peer goes on without what cannot be read", lost)
+			return fmt.Errorf("%w; the peer continues without the unreadable data", lost)
 		}
-		remedy += "; `touch " + accept + "` before `skein start` goes on without the newest writes; a peer that joined in them comes back by itself"
+		remedy += "; `touch " + accept + "` before `skein start` continues without the newest writes; a peer whose join was among them rejoins automatically"
 	}
-	return parts.Fatal(hint.Add(fmt.Errorf("this peer alone decides for the cluster: %w", lost), remedy))
+	return parts.Fatal(hint.Add(fmt.Errorf("this peer is the cluster's only voter: %w", lost), remedy))
 }
 
 // adviseWithoutData says what is left to do when the only voter's data are lost for good.
 func adviseWithoutData(others []identity.PeerAddress) string {
 	if len(others) == 0 {
-		return "`skein reset` gives the cluster up, and deletes this machine's volumes"
+		return "`skein reset` abandons the cluster and deletes this machine's volumes"
 	}
-	return fmt.Sprintf("if it is lost, say `skein recover` on %s, which has a copy, and then `skein start` here: this peer comes back with its volumes", others[0].Name)
+	return fmt.Sprintf("if it is lost, run `skein recover` on %s, which has a copy, and then `skein start` here: this peer rejoins with its volumes", others[0].Name)
 }
 
 // replaceServer has any of the other peers record that this one is the server
@@ -151,7 +151,7 @@ func recordServer(ctx context.Context, peers roster.Client, name string, id memb
 	own, err := peers.Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) || err == nil && own.Spec.Leaving {
 		return parts.Fatal(hint.Add(
-			fmt.Errorf("the mesh has no peer %s any more", name), "`skein reset` makes room for a new one, `skein join` lets it in",
+			fmt.Errorf("the cluster no longer has the peer %s", name), "run `skein reset`, then `skein join` to add the machine as a new peer",
 		))
 	}
 	if err != nil {

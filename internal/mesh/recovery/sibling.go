@@ -41,14 +41,14 @@ func FindSibling(ctx context.Context, c datadir.Machine, name string) (*Sibling,
 	}
 	s.others = slices.DeleteFunc(s.others, func(other identity.PeerAddress) bool { return string(other.Name) != name })
 	if len(s.others) == 0 {
-		return nil, hint.Add(fmt.Errorf("%s knows no other full peer %q", s.name, name), "`skein status` shows all")
+		return nil, hint.Add(fmt.Errorf("%s knows no other full peer %q", s.name, name), "`skein status` lists all peers")
 	}
 	replies := s.askOthers(ctx)
 	if len(replies) == 0 {
 		return nil, hint.Add(fmt.Errorf("%s does not answer", name), "`skein start --detach` there starts it")
 	}
 	if !areSiblings(replies[0].cluster, s.cluster) {
-		return nil, hint.Add(fmt.Errorf("%s and %s are not in two clusters that were each recovered", name, s.name), "`skein status` names the peers of a second cluster")
+		return nil, hint.Add(fmt.Errorf("%s and %s are not in two separately recovered clusters", name, s.name), "`skein status` lists the peers of a second cluster")
 	}
 	peers, err := roster.NewClient(s.configForPeer(replies[0].at))
 	if err != nil {
@@ -80,7 +80,7 @@ func (s *Sibling) checkRecorded(ctx context.Context) error {
 	if !recorded {
 		return hint.Add(
 			fmt.Errorf("the cluster of %s has no record of this machine", s.mesh.at.Name),
-			"copy the data of its volumes; after `skein reset --yes --force`, `skein join` lets the machine in anew",
+			"copy the data from its volumes, then run `skein reset --yes --force` and `skein join`",
 		)
 	}
 	return nil

@@ -127,7 +127,7 @@ func (m *Member) restoreOwnSpec(ctx context.Context) error {
 			_, err = roster.RestoreSpec(ctx, peers, own)
 		}
 		if err == nil {
-			m.Log.WarnContext(ctx, "this peer was to become a worker, which was cut off: it goes on as a full peer")
+			m.Log.WarnContext(ctx, "this peer's demotion was interrupted: it remains a full peer")
 			return nil
 		}
 		errs = append(errs, fmt.Errorf("ask %s: %w", other.Name, err))

@@ -17,7 +17,7 @@ import (
 
 // errSuperseded ends a daemon whose mesh was recovered without this peer. The next start
 // makes it a new server of that mesh.
-var errSuperseded = errors.New("the mesh was recovered without this peer")
+var errSuperseded = errors.New("the cluster was recovered without this peer")
 
 // recoveredMesh is this peer's mesh in the incarnation that another peer has.
 type recoveredMesh struct {
@@ -93,7 +93,7 @@ func (m *Member) joinRecoveredMesh(ctx context.Context, r *recoveredMesh) error 
 	if err := m.becomeNewServer(ctx); err != nil {
 		return err
 	}
-	m.Log.WarnContext(ctx, "the mesh was recovered without this peer, which joins it as a new server; its old data are kept",
+	m.Log.WarnContext(ctx, "the cluster was recovered without this peer, which rejoins as a new server; its old data is kept",
 		"in", r.at.Name, "incarnation", r.cluster.Incarnation, "oldData", datadir.RaftDir+"/lost")
 	return m.Machine.Keys().SetCluster(r.cluster)
 }

@@ -41,7 +41,7 @@ func loadSurvivor(c datadir.Machine) (*survivor, error) {
 		return nil, err
 	}
 	if r.Worker {
-		return nil, hint.Add(fmt.Errorf("%s is a worker: it has no copy of the cluster's state", r.Name), "say it on a full peer")
+		return nil, hint.Add(fmt.Errorf("%s is a worker: it has no copy of the cluster's state", r.Name), "run it on a full peer")
 	}
 	cluster, err := c.Keys().ReadCluster()
 	if err != nil {
@@ -72,7 +72,7 @@ func Find(ctx context.Context, c datadir.Machine, wait bool, say func(string)) (
 	if err != nil {
 		return nil, err
 	}
-	say("asking all peers how far their logs reach")
+	say("asking all peers for their last log entry")
 	if !wait {
 		plan, _, err := s.planRecovery(ctx)
 		return plan, err
@@ -84,10 +84,10 @@ func Find(ctx context.Context, c datadir.Machine, wait bool, say func(string)) (
 func (s *survivor) planRecovery(ctx context.Context) (plan *Recovery, rivals []string, err error) {
 	m, err := status.Fetch(ctx, s.admin)
 	if later := findLatest(s.askOthers(ctx), s.cluster); later != nil { // first: this peer restarts to join it
-		return nil, nil, hint.Add(fmt.Errorf("the mesh has been recovered on %s", later.at.Name), "this peer joins it by itself once it runs: `skein status` shows that")
+		return nil, nil, hint.Add(fmt.Errorf("the cluster has been recovered on %s", later.at.Name), "this peer rejoins automatically once it is running: check with `skein status`")
 	}
 	if err != nil {
-		return nil, nil, hint.Add(fmt.Errorf("ask peer %s for the state of the mesh: %w", s.name, err), "`skein start --detach` starts it, also without the others")
+		return nil, nil, hint.Add(fmt.Errorf("ask peer %s for the cluster's status: %w", s.name, err), "`skein start --detach` starts it, even without the other peers")
 	}
 	plan, err = Plan(m, s.name)
 	return plan, listRivals(m), err
@@ -114,7 +114,7 @@ func awaitRivals(ctx context.Context, look func(context.Context) (*Recovery, []s
 			return plan, err
 		}
 		if first {
-			say(fmt.Sprintf("waiting up to %v for %s, where the mesh may be being recovered, too", rivalWithin, strings.Join(rivals, ", ")))
+			say(fmt.Sprintf("waiting up to %v for %s, where a recovery may also be in progress", rivalWithin, strings.Join(rivals, ", ")))
 		}
 		if err := sleep.For(ctx, rivalCheck); err != nil {
 			return nil, err

@@ -79,7 +79,7 @@ type Server struct {
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	if err := json.NewEncoder(w).Encode(s.collectStatus(r.Context())); err != nil {
-		s.Log.DebugContext(r.Context(), "status was not delivered", "err", err)
+		s.Log.DebugContext(r.Context(), "cannot send the status", "err", err)
 	}
 }
 

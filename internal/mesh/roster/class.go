@@ -38,7 +38,7 @@ func NoteSpecBefore(p, old *v1alpha1.Peer) error {
 func RestoreSpec(ctx context.Context, peers Client, p *v1alpha1.Peer) (*v1alpha1.Peer, error) {
 	var before v1alpha1.PeerSpec
 	if err := json.Unmarshal([]byte(p.Annotations[SpecBefore]), &before); err != nil {
-		return nil, fmt.Errorf("read what peer %s was before: %w", p.Name, err)
+		return nil, fmt.Errorf("read the previous record of peer %s: %w", p.Name, err)
 	}
 	p = p.DeepCopy()
 	p.Spec = before
@@ -46,7 +46,7 @@ func RestoreSpec(ctx context.Context, peers Client, p *v1alpha1.Peer) (*v1alpha1
 	delete(p.Annotations, JoinedAt)
 	p, err := peers.Update(ctx, p, metav1.UpdateOptions{})
 	if err != nil {
-		return nil, fmt.Errorf("put peer on record as it was before: %w", err)
+		return nil, fmt.Errorf("restore the peer's previous record: %w", err)
 	}
 	return p, nil
 }

@@ -37,7 +37,7 @@ func NewClient(cfg *rest.Config) (Client, error) {
 	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
 	rc, err := rest.RESTClientFor(cfg)
 	if err != nil {
-		return nil, fmt.Errorf("make client for peers: %w", err)
+		return nil, fmt.Errorf("create client for peers: %w", err)
 	}
 	return gentype.NewClientWithList(
 		"peers", rc, runtime.NewParameterCodec(scheme), "",

@@ -38,7 +38,7 @@ func (w DiskTainter) Run(ctx context.Context) error {
 			}
 			if next := withDiskTaint(node, fails); next != node {
 				if _, err := w.Client.CoreV1().Nodes().Update(ctx, next, metav1.UpdateOptions{}); err != nil && ctx.Err() == nil {
-					w.Log.WarnContext(ctx, "a node's taint does not say how its disk is, trying again", "node", name, "err", err)
+					w.Log.WarnContext(ctx, "cannot update a node's disk taint, trying again", "node", name, "err", err)
 				}
 			}
 		}

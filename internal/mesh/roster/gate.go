@@ -44,7 +44,7 @@ type knownKeys struct {
 func NewGate(isNewKey func(*x509.Certificate) bool) *Gate { return &Gate{isNewKey: isNewKey} }
 
 // ErrUnknownPeer refuses a link of a server id or a key that is not on record.
-var ErrUnknownPeer = errors.New("this peer is not on record, or its key is another")
+var ErrUnknownPeer = errors.New("this peer is not registered, or its key does not match")
 
 // Authorize decides about a peer link. Until this peer has records of its
 // own, it accepts every certificate that the authority of peers has signed: a joiner

@@ -27,7 +27,7 @@ func RememberPeer(ctx context.Context, s store.Store, name member.Name, fingerpr
 		return nil
 	}
 	if _, err := s.Propose(ctx, store.Txn{Ops: []store.Op{{Key: key, Value: []byte(name)}}}); err != nil {
-		return fmt.Errorf("note that peer %s is known: %w", name, err)
+		return fmt.Errorf("record that peer %s is known: %w", name, err)
 	}
 	return nil
 }
@@ -82,4 +82,4 @@ func ReadWitness(view store.View, c identity.Cluster) (WitnessRecord, store.Revi
 const JoinTokenKeys = "/skein/join-tokens/"
 
 // ErrRemoved ends a daemon whose peer the mesh has removed.
-var ErrRemoved = errors.New("the mesh has no such peer any more")
+var ErrRemoved = errors.New("the cluster no longer has this peer")

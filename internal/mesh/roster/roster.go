@@ -80,7 +80,7 @@ func (m *Roster) Run(ctx context.Context) error {
 		},
 	})
 	if err != nil {
-		return fmt.Errorf("follow peers: %w", err)
+		return fmt.Errorf("watch peers: %w", err)
 	}
 	go m.records.RunWithContext(ctx)
 	if !cache.WaitForCacheSync(ctx.Done(), reg.HasSynced) {
@@ -115,10 +115,10 @@ func (m *Roster) releaseRanges(ctx context.Context, gone any) {
 		return
 	}
 	if err := ReleasePodCIDRs(ctx, m.config.Store, member.Name(p.Name)); err != nil {
-		m.config.Log.WarnContext(ctx, "pod ranges of a peer that left were not released", "peer", p.Name, "err", err)
+		m.config.Log.WarnContext(ctx, "cannot release the pod ranges of a peer that left", "peer", p.Name, "err", err)
 	}
 	if err := m.config.Forget(ctx, member.Name(p.Name)); err != nil {
-		m.config.Log.WarnContext(ctx, "the record that a peer was lost stays, though it left", "peer", p.Name, "err", err)
+		m.config.Log.WarnContext(ctx, "cannot clear the loss record of a peer that left", "peer", p.Name, "err", err)
 	}
 }
 
@@ -165,11 +165,11 @@ func (m *Roster) publishRecords(ctx context.Context) bool {
 	m.config.Gate.setWorkerKeys(workers) // before the disk: a worker that has left would register its Node again
 	forgot := m.config.Save(peers)
 	if forgot != nil {
-		m.config.Log.DebugContext(ctx, "addresses of the other peers were not saved yet", "err", forgot)
+		m.config.Log.DebugContext(ctx, "cannot save the other peers' addresses yet", "err", forgot)
 	}
 	replaced, err := m.findReplaced(ctx, fingerprints)
 	if err != nil {
-		m.config.Log.DebugContext(ctx, "servers without a record are left alone for now", "err", err)
+		m.config.Log.DebugContext(ctx, "cannot check for servers without a peer record yet", "err", err)
 	}
 	m.config.Store.SetMembers(slices.Concat(voters, replaced, m.listWitnesses()))
 	m.config.Gossip.SetRecords(talkers)

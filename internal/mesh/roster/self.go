@@ -38,10 +38,10 @@ func (s Self) Run(ctx context.Context) error {
 		parts.Retry(ctx, s.Log, "write own record", s.createFirst)
 		parts.Retry(ctx, s.Log, "record the virtual address of the API", s.Found)
 	}
-	parts.Retry(ctx, s.Log, "keep own record", func(ctx context.Context) error {
+	parts.Retry(ctx, s.Log, "maintain own record", func(ctx context.Context) error {
 		return keepRecord(ctx, s.Machine, string(s.Record.Name), s.Peers)
 	})
-	parts.Retry(ctx, s.Log, "note that this peer is known", func(ctx context.Context) error {
+	parts.Retry(ctx, s.Log, "record that this peer is known", func(ctx context.Context) error {
 		fingerprint, err := s.Fingerprint()
 		if err != nil {
 			return err
@@ -52,7 +52,7 @@ func (s Self) Run(ctx context.Context) error {
 		parts.Retry(ctx, s.Log, "record own uplink", func(ctx context.Context) error {
 			err := RecordUplink(ctx, s.Peers, s.Record.Name, s.Record.ServerID, u)
 			if IsUplinkRefused(err) {
-				s.Log.ErrorContext(ctx, "other peers do not learn how to reach this one's pods", "err", err)
+				s.Log.ErrorContext(ctx, "cannot tell other peers how to reach this peer's pods", "err", err)
 				return nil
 			}
 			return err

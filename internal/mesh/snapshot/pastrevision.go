@@ -29,7 +29,7 @@ func (s PastRevisionServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	revision, err := s.RevisionBefore(ago)
 	switch {
 	case errors.Is(err, store.ErrCompacted):
-		http.Error(w, "the mesh does not know what there was then", http.StatusGone)
+		http.Error(w, "the cluster has no history for that time", http.StatusGone)
 	case err != nil:
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	default:

@@ -45,7 +45,7 @@ type Writer struct {
 
 func (s *Writer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet {
-		http.Error(w, "a backup is read by GET", http.StatusMethodNotAllowed)
+		http.Error(w, "only GET is allowed", http.StatusMethodNotAllowed)
 		return
 	}
 	// Without a quorum there is no backup. After the first byte it would be too late for a 503.
@@ -58,13 +58,13 @@ func (s *Writer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err := s.WriteBackup(r.Context(), w); err != nil {
-		s.Log.WarnContext(r.Context(), "a backup was cut off", "err", err)
+		s.Log.WarnContext(r.Context(), "a backup was interrupted", "err", err)
 		panic(http.ErrAbortHandler) // the reader must not take it for whole
 	}
 }
 
 // errTheftHandled refuses a backup that the thief might get.
-var errTheftHandled = errors.New("all keys of the mesh are being replaced after a theft: ask again when that is done")
+var errTheftHandled = errors.New("all keys of the cluster are being replaced after a compromise: try again when that is done")
 
 // WriteBackup writes a backup of the cluster, as it is now, to w.
 func (s *Writer) WriteBackup(ctx context.Context, w io.Writer) error {
@@ -86,7 +86,7 @@ func (s *Writer) WriteBackup(ctx context.Context, w io.Writer) error {
 		b.Peers = append(b.Peers, one.Name)
 	}
 	if err := json.NewEncoder(w).Encode(b); err != nil {
-		return fmt.Errorf("write head of the backup: %w", err)
+		return fmt.Errorf("write the backup's header: %w", err)
 	}
 	_, err = s.Store.WriteSnapshot(ctx, w)
 	return err

@@ -28,7 +28,7 @@ func (t Tester) Try(ctx context.Context, next, previous string, within time.Dura
 	if trying, _, err := t.LastTrial(ctx); err != nil {
 		return err
 	} else if trying {
-		return errors.New("it is just trying another program") // and that one has the turn
+		return errors.New("it is already trying another binary") // and that one has the turn
 	}
 	if err := t.Turn.takeTurn(ctx, within); err != nil {
 		return err
@@ -62,7 +62,7 @@ func FindProgramPath(stateDir string) (string, error) {
 	}
 	path, err := os.Executable() // it was started without a guard
 	if err != nil {
-		return "", fmt.Errorf("find my own program: %w", err)
+		return "", fmt.Errorf("find own binary: %w", err)
 	}
 	return path, nil
 }
@@ -113,7 +113,7 @@ func (p Prover) Run(ctx context.Context) error {
 	}
 	// Before the program is kept: who upgrades the mesh sees that, and goes on with the next peer.
 	if err := p.Turn.giveBack(ctx); err != nil {
-		p.Log.DebugContext(ctx, "other peers are not upgraded for a while", "err", err)
+		p.Log.DebugContext(ctx, "upgrades of other peers are blocked for a while", "err", err)
 	}
 	if r.Trial != nil && !tries {
 		_ = os.Remove(r.Trial.Program) // it is large, and may be gone
@@ -121,7 +121,7 @@ func (p Prover) Run(ctx context.Context) error {
 		if err := guard.KeepProgram(ctx, p.StateDir); err != nil {
 			return err
 		}
-		p.Log.InfoContext(ctx, "the peer is well with its new program and keeps it", "version", p.Version)
+		p.Log.InfoContext(ctx, "the peer is healthy with its new binary and keeps it", "version", p.Version)
 	}
 	p.Kept.Store(true)
 	if err := p.RenewPrograms(ctx, r.PID, tries); err != nil {
@@ -145,7 +145,7 @@ func (p Prover) waitUntilWell(ctx context.Context) error {
 			since = time.Time{}
 			if err.Error() != last {
 				last = err.Error()
-				p.Log.InfoContext(ctx, "the peer is not well yet with its new program", "reason", last)
+				p.Log.InfoContext(ctx, "the peer is not healthy yet with its new binary", "reason", last)
 			}
 		}
 		if err := sleep.For(ctx, 200*time.Millisecond); err != nil {

@@ -43,19 +43,19 @@ const turnGrace = 90 * time.Second
 func (t Turn) takeTurn(ctx context.Context, within time.Duration) error {
 	now, err := t.Store.Current(ctx)
 	if err != nil {
-		return fmt.Errorf("look whether another peer is upgraded: %w", err)
+		return fmt.Errorf("check whether another peer is being upgraded: %w", err)
 	}
 	for _, p := range t.ListPeers() {
 		if p.Spec.Leaving && p.Spec.Class != v1alpha1.Worker {
-			return hint.Add(fmt.Errorf("%s is being taken out of the mesh just now", p.Name),
-				"say it again when that has ended; if that machine is lost, `skein remove "+p.Name+"` ends it")
+			return hint.Add(fmt.Errorf("%s is being removed from the cluster", p.Name),
+				"try again when that has finished; if that machine is lost, `skein remove "+p.Name+"` finishes it")
 		}
 	}
 	unchanged := store.Compare{Key: upgradeTurnKey}
 	if kv := now.Get(upgradeTurnKey); kv != nil {
 		unchanged.ModRevision = kv.ModRevision
 		if other := readTurn(kv); other.Peer != t.Self && time.Now().Before(other.Until) {
-			return hint.Add(fmt.Errorf("%s is trying a program just now: somebody else upgrades the mesh, too", other.Peer), "wait until that has ended, and say it again")
+			return hint.Add(fmt.Errorf("%s is trying a new binary: another upgrade is in progress", other.Peer), "wait until it has finished, then try again")
 		}
 	}
 	raw, err := json.Marshal(turnRecord{t.Self, time.Now().Add(within + turnGrace).UTC()})
@@ -67,7 +67,7 @@ func (t Turn) takeTurn(ctx context.Context, within time.Duration) error {
 		return fmt.Errorf("take turn for an upgrade: %w", err)
 	}
 	if !r.Succeeded {
-		return errors.New("another peer tries a program from this very moment on: somebody else upgrades the mesh, too")
+		return errors.New("another peer has just started trying a new binary: another upgrade is in progress")
 	}
 	return nil
 }

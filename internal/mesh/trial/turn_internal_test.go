@@ -37,7 +37,7 @@ func TestPeersTryProgramsOneAtATimeWhoeverAsksThem(t *testing.T) {
 		t.Errorf("%s still has the turn", holder)
 	}
 	third.Spec.Leaving = true
-	if err := one.takeTurn(ctx, time.Minute); err == nil || !strings.Contains(err.Error(), "p3 is being taken out") {
+	if err := one.takeTurn(ctx, time.Minute); err == nil || !strings.Contains(err.Error(), "p3 is being removed") {
 		t.Errorf("a peer restarts while another gives up its vote: %v", err)
 	}
 	third.Spec.Leaving = false

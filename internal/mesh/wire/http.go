@@ -29,16 +29,16 @@ func WriteReply(log *slog.Logger, w http.ResponseWriter, r *http.Request, reply 
 	w.Header().Set("Content-Type", "application/json")
 	if err == nil {
 		if err := json.NewEncoder(w).Encode(reply); err != nil {
-			log.WarnContext(r.Context(), "join reply was not delivered", "err", err)
+			log.WarnContext(r.Context(), "cannot send the join reply", "err", err)
 		}
 		return
 	}
-	no := &Refusal{Code: http.StatusServiceUnavailable, Message: err.Error(), Hint: "try again, or ask another peer"}
+	no := &Refusal{Code: http.StatusServiceUnavailable, Message: err.Error(), Hint: "try again, or use another peer"}
 	errors.As(err, &no)
-	log.InfoContext(r.Context(), "refused a joiner", "from", r.RemoteAddr, "reason", no.Message)
+	log.InfoContext(r.Context(), "refused a join request", "from", r.RemoteAddr, "reason", no.Message)
 	w.WriteHeader(no.Code)
 	if err := json.NewEncoder(w).Encode(identity.JoinError{Message: no.Message, Hint: no.Hint}); err != nil {
-		log.DebugContext(r.Context(), "refusal was not delivered", "err", err)
+		log.DebugContext(r.Context(), "cannot send the refusal", "err", err)
 	}
 }
 

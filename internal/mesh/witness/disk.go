@@ -51,10 +51,10 @@ func (s witnessState) writeState(dataDir string) error {
 // it has joined, so that from then on a missing log is a lost one.
 func (s *witnessState) joinMesh(ctx context.Context, c Config) error {
 	if c.Address == "" {
-		return hint.Add(fmt.Errorf("data directory %s: it holds no witness", c.DataDir), "`skein witness ADDRESS --token-file FILE` joins a mesh")
+		return hint.Add(fmt.Errorf("data directory %s: it holds no witness", c.DataDir), "`skein witness ADDRESS --token-file FILE` joins a cluster")
 	}
 	if _, err := datadir.LoadRecord(c.DataDir); err == nil {
-		return hint.Add(fmt.Errorf("data directory %s: it holds a peer", c.DataDir), "a witness belongs on a third machine")
+		return hint.Add(fmt.Errorf("data directory %s: it holds a peer", c.DataDir), "run the witness on a third machine")
 	}
 	text, err := c.ReadToken()
 	if err != nil {
@@ -65,7 +65,7 @@ func (s *witnessState) joinMesh(ctx context.Context, c Config) error {
 		return err
 	}
 	if !token.Witness { // before it is sent: it may be worth all keys
-		return hint.Add(errors.New("the token is not a witness's"), "`skein token create --witness` makes one")
+		return hint.Add(errors.New("the token is not a witness token"), "`skein token create --witness` creates one")
 	}
 	if _, err := join.ReachPeer(ctx, c.Address); err != nil {
 		return err
@@ -94,7 +94,7 @@ func (s *witnessState) joinMesh(ctx context.Context, c Config) error {
 	return s.writeState(c.DataDir)
 }
 
-var errOtherToken = errors.New("this witness has joined already, with another token")
+var errOtherToken = errors.New("this witness has already joined, with another token")
 
 // prepareStart returns why a witness that has joined cannot run as c says, and keeps c's address.
 func (s *witnessState) prepareStart(c Config) error {

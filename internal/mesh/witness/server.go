@@ -115,7 +115,7 @@ func (s *Server) serveWitness(ctx context.Context, c *link.Conn) {
 		for s.hasWitness(id) && slices.Equal(s.listForWitness(), g.Peers) && sleep.For(ctx, witnessCheck) == nil {
 		}
 	})
-	s.Log.DebugContext(ctx, "the tunnel of a witness has ended", "server", id, "err", s.Tunnels.Serve(ctx, c, false))
+	s.Log.DebugContext(ctx, "the tunnel of a witness has closed", "server", id, "err", s.Tunnels.Serve(ctx, c, false))
 }
 
 // greetWitness tells a witness where the full peers are, and a stranger nothing but that it is one.
@@ -259,7 +259,7 @@ func (s *Server) Drop(ctx context.Context) error {
 		if _, err := s.Store.Propose(ctx, store.Txn{Ops: ops}); err != nil {
 			return fmt.Errorf("remove the witness: %w", err)
 		}
-		s.Log.WarnContext(ctx, "the witness is removed with the old keys; join a new one")
+		s.Log.WarnContext(ctx, "the witness was removed with the old keys; join a new one")
 	}
 	if len(s.listWitnesses()) > 0 {
 		return errors.New("the witness is still a server of the store")

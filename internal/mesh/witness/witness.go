@@ -43,7 +43,7 @@ type Config struct {
 }
 
 // errWitnessRemoved ends a witness that has no part in its mesh any more.
-var errWitnessRemoved = errors.New("the mesh has removed this witness, or was recovered without it")
+var errWitnessRemoved = errors.New("the cluster has removed this witness, or was recovered without it")
 
 // witness is one running witness: a server of the store without state (raftstore/witness.go), and
 // nothing else. It listens on no port: it keeps a tunnel to each full peer, and knows them by their
@@ -86,7 +86,7 @@ func Run(ctx context.Context, c Config, out io.Writer) (err error) {
 		err = w.runWitness(ctx)
 	}
 	if errors.Is(err, errWitnessRemoved) || errors.Is(err, errOtherToken) || errors.Is(err, raftstore.ErrLost) {
-		return parts.Fatal(hint.Add(err, "to join anew: `skein remove "+string(w.state.Name)+"` on a peer that still shows it, delete "+c.DataDir+", and use a new token"))
+		return parts.Fatal(hint.Add(err, "to join again: run `skein remove "+string(w.state.Name)+"` on a peer that still shows it, delete "+c.DataDir+", and use a new token"))
 	}
 	return err
 }
@@ -108,7 +108,7 @@ func (w *witness) runWitness(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.log.InfoContext(ctx, "witness starts", "witness", w.state.Name)
+	w.log.InfoContext(ctx, "witness is starting", "witness", w.state.Name)
 	err = parts.Run(ctx, w.log, []parts.Part{
 		{Name: "tunnels", Run: w.keepTunnels}, // the store may hand over through them when it stops
 		{Name: "store", Run: s.Run},
@@ -195,13 +195,13 @@ func (w *witness) keepTunnel(ctx context.Context, p identity.PeerAddress) error 
 			began := time.Now()
 			w.log.InfoContext(ctx, "the witness is connected", "peer", p.Name, "address", addresses[0])
 			err := w.tunnels.Serve(ctx, c, true)
-			if w.log.DebugContext(ctx, "a tunnel has ended", "peer", p.Name, "err", err); time.Since(began) > witnessCheck {
+			if w.log.DebugContext(ctx, "a tunnel has closed", "peer", p.Name, "err", err); time.Since(began) > witnessCheck {
 				pause.Reset()
 				warned = false
 			}
 			continue
 		case !warned && pause.Current() == witnessRedial && addresses[0] == p.Address:
-			w.log.WarnContext(ctx, "the witness does not reach a peer; if `skein status` there shows no witness, it must join anew",
+			w.log.WarnContext(ctx, "the witness cannot reach a peer; if `skein status` there shows no witness, it must join again",
 				"peer", p.Name, "address", p.Address, "err", err)
 			warned = true
 		}
@@ -264,7 +264,7 @@ func (w *witness) acceptGreeting(ctx context.Context, g identity.WitnessGreeting
 		w.state.Mesh.Removed = true
 		return errors.Join(errWitnessRemoved, w.state.writeState(w.dataDir))
 	case !same:
-		return fmt.Errorf("the peer is of incarnation %s: %w", g.Cluster.Incarnation, link.ErrOtherMesh)
+		return fmt.Errorf("the peer belongs to incarnation %s: %w", g.Cluster.Incarnation, link.ErrOtherMesh)
 	case !g.Welcome:
 		return errors.New("the peer does not know this witness, and has no quorum to ask")
 	case len(g.Peers) == 0 || g.Revision < known.Revision:
@@ -274,7 +274,7 @@ func (w *witness) acceptGreeting(ctx context.Context, g identity.WitnessGreeting
 		return nil
 	}
 	if err := w.state.writeState(w.dataDir); err != nil {
-		w.log.WarnContext(ctx, "addresses of the full peers were not saved", "err", err)
+		w.log.WarnContext(ctx, "cannot save the full peers' addresses", "err", err)
 	}
 	select {
 	case w.changed <- struct{}{}:

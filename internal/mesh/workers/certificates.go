@@ -97,7 +97,7 @@ func (c *Certificates) CompareAuthorities(hash string) {
 
 // errAuthorities ends the daemon, which the guard starts anew: clients and servers of all
 // components check others by the authorities, and containers do not mind.
-var errAuthorities = errors.New("the mesh has other authorities now")
+var errAuthorities = errors.New("the cluster's CAs have changed")
 
 // Run renews the certificates when they are due, and when the machine has another address,
 // until ctx ends. renewed is told the hash of the authorities if others sign than before.
@@ -108,7 +108,7 @@ func (c *Certificates) Run(ctx context.Context, renewed func(hash string)) error
 		if due {
 			err := c.renewKeys(ctx)
 			if err != nil && !failing { // it is said once
-				c.log.WarnContext(ctx, "the certificates cannot be renewed now, trying again", "err", err)
+				c.log.WarnContext(ctx, "cannot renew the certificates, trying again", "err", err)
 			}
 			if failing = err != nil; failing {
 				next = signAgain
@@ -175,7 +175,7 @@ func (c *Certificates) renewKeys(ctx context.Context) error {
 		return err
 	}
 	if err := datadir.WriteWorkerKubeconfig(c.config, keys); err != nil {
-		c.log.WarnContext(ctx, "the worker's kubeconfig was not written", "err", err) // the worker does not need it
+		c.log.WarnContext(ctx, "cannot write the worker's kubeconfig", "err", err) // the worker does not need it
 	}
 	c.log.InfoContext(ctx, "certificates renewed")
 	return c.useKeys(keys)
@@ -186,7 +186,7 @@ func (c *Certificates) renewKeys(ctx context.Context) error {
 func askAsWorker(ctx context.Context, cfg *tls.Config, method, url string, body []byte) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
-		return nil, fmt.Errorf("make request: %w", err)
+		return nil, fmt.Errorf("create request: %w", err)
 	}
 	client := http.Client{Transport: &http.Transport{TLSClientConfig: cfg, DisableKeepAlives: true}}
 	resp, err := client.Do(req)

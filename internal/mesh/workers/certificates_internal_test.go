@@ -23,7 +23,7 @@ func TestAWorkerTakesNoKubeletForAFullPeer(t *testing.T) {
 	}})
 	f := NewFullPeers(FullPeersConfig{TLS: certs.AsClient})
 	m := identity.Machine{Name: "kubernetes", ServerID: "s", Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}}
-	for use, want := range map[identity.Use]string{identity.UseAPIServer: "", identity.UseKubelet: "no API server"} {
+	for use, want := range map[identity.Use]string{identity.UseAPIServer: "", identity.UseKubelet: "not an API server"} {
 		pair, err := keyring.Issue(use, m, time.Now())
 		if err != nil {
 			t.Fatal(err)

@@ -72,7 +72,7 @@ func (f *FullPeers) findAddress(name string) (string, error) {
 func askUpgrade(ctx context.Context, conn net.Conn, url, protocol string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
-		return fmt.Errorf("make request: %w", err)
+		return fmt.Errorf("create request: %w", err)
 	}
 	req.Header.Set("Connection", "Upgrade")
 	req.Header.Set("Upgrade", protocol)

@@ -36,7 +36,7 @@ const dialHomeWithin = 5 * time.Second
 func OpenForwarder(ctx context.Context, port int, log *slog.Logger) (*Forwarder, error) {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", net.JoinHostPort("", strconv.Itoa(port)))
 	if err != nil {
-		return nil, parts.Fatal(hint.Add(fmt.Errorf("listen on port %d: %w", port, err), "stop what uses it"))
+		return nil, parts.Fatal(hint.Add(fmt.Errorf("listen on port %d: %w", port, err), "stop the process that uses it"))
 	}
 	return &Forwarder{listener: l, log: log, conns: map[net.Conn]member.ServerID{}}, nil
 }

@@ -221,7 +221,7 @@ func (f *FullPeers) applyChange(ctx context.Context, apply func()) {
 	apply()
 	if home := f.chooseHomeLocked(); home != f.home && home != "" && ctx.Err() == nil {
 		f.home = home
-		f.config.Log.InfoContext(ctx, "the cluster's state is read through this full peer from now on", "peer", f.all[home].Name)
+		f.config.Log.InfoContext(ctx, "now reading the cluster's state through this full peer", "peer", f.all[home].Name)
 		defer f.config.Moved(home)
 	}
 	if p := f.all[f.home]; p != nil && p.report != nil {
@@ -318,7 +318,7 @@ func (f *FullPeers) setKnownLocked(ctx context.Context, full []identity.PeerAddr
 		}
 	}
 	if err := f.config.Save(full); err != nil {
-		f.config.Log.DebugContext(ctx, "addresses of the full peers were not saved yet", "err", err)
+		f.config.Log.DebugContext(ctx, "cannot save the full peers' addresses yet", "err", err)
 	}
 }
 

@@ -51,7 +51,7 @@ func followDeparture(lines *json.Decoder, say func(string)) error {
 	for {
 		var line workerDeparture
 		if err := lines.Decode(&line); err != nil {
-			return hint.Add(fmt.Errorf("the full peer that was asked has gone: %w", err), "say it again: the mesh undoes or ends what was begun")
+			return hint.Add(fmt.Errorf("lost the connection to the full peer: %w", err), "run the command again: the cluster rolls back or finishes the interrupted leave")
 		}
 		switch {
 		case line.Error != "":

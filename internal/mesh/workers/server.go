@@ -117,7 +117,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodDelete:
 		s.letWorkerGo(w, r, worker)
 	default:
-		wire.WriteReply(s.Log, w, r, nil, &wire.Refusal{Code: http.StatusMethodNotAllowed, Message: "workers GET, POST or DELETE here"})
+		wire.WriteReply(s.Log, w, r, nil, &wire.Refusal{Code: http.StatusMethodNotAllowed, Message: "only GET, POST and DELETE are allowed"})
 	}
 }
 
@@ -141,12 +141,12 @@ const ImagesPath = identity.WorkerPath + "/images"
 // so with 410, and only after the mesh itself has been asked.
 func (s *Server) identifyWorker(r *http.Request) (*v1alpha1.Peer, error) {
 	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
-		return nil, &wire.Refusal{Code: http.StatusUnauthorized, Message: "a worker's certificate is needed"}
+		return nil, &wire.Refusal{Code: http.StatusUnauthorized, Message: "a worker certificate is required"}
 	}
 	leaf := r.TLS.PeerCertificates[0]
 	name, isNode := strings.CutPrefix(leaf.Subject.CommonName, "system:node:")
 	if _, err := peerid.Verify(r.TLS.PeerCertificates, s.Keyring.Load().Pool(identity.Clients), time.Now()); err != nil || !isNode {
-		return nil, &wire.Refusal{Code: http.StatusUnauthorized, Message: "the certificate is not a worker's of this mesh"}
+		return nil, &wire.Refusal{Code: http.StatusUnauthorized, Message: "the certificate does not belong to a worker of this cluster"}
 	}
 	is := func(p *v1alpha1.Peer) bool {
 		return p.Spec.Class == v1alpha1.Worker && p.Spec.Fingerprint == peerid.Fingerprint(leaf)
@@ -157,7 +157,7 @@ func (s *Server) identifyWorker(r *http.Request) (*v1alpha1.Peer, error) {
 	// It was admitted a moment ago through another peer, or removed.
 	p, err := s.Peers.Get(r.Context(), name, metav1.GetOptions{})
 	if err == nil && !is(p) && p.Spec.Fingerprint == peerid.Fingerprint(leaf) && p.Annotations[roster.SpecBefore] != "" {
-		s.Log.WarnContext(r.Context(), "a worker was to become a full peer, which was cut off: it goes on as a worker", "worker", name)
+		s.Log.WarnContext(r.Context(), "a worker's promotion was interrupted: it remains a worker", "worker", name)
 		p, err = roster.RestoreSpec(r.Context(), s.Peers, p)
 	}
 	switch {
@@ -171,9 +171,9 @@ func (s *Server) identifyWorker(r *http.Request) (*v1alpha1.Peer, error) {
 		return nil, err
 	}
 	if known {
-		return nil, &wire.Refusal{Code: http.StatusGone, Message: fmt.Sprintf("worker %s was removed from the mesh", name)}
+		return nil, &wire.Refusal{Code: http.StatusGone, Message: fmt.Sprintf("worker %s was removed from the cluster", name)}
 	}
-	return nil, &wire.Refusal{Code: http.StatusNotFound, Message: fmt.Sprintf("the mesh does not know the worker %s", name), Hint: "`skein reset --yes` there, and `skein join` with a new token"}
+	return nil, &wire.Refusal{Code: http.StatusNotFound, Message: fmt.Sprintf("the cluster does not know the worker %s", name), Hint: "run `skein reset --yes` there, then `skein join` with a new token"}
 }
 
 // checkSource refuses a worker that comes from the address of another machine of the mesh: by a
@@ -186,7 +186,7 @@ func (s *Server) checkSource(worker *v1alpha1.Peer, from string) error {
 	}
 	for _, p := range s.Roster.ListPeers() {
 		if p.Name != worker.Name && !p.Spec.APIOnly && slices.Contains(roster.ParseAddrs(p.Spec.Addresses), at.Addr().Unmap()) {
-			return &wire.Refusal{Code: http.StatusForbidden, Message: fmt.Sprintf("worker %s comes from the address of %s", worker.Name, p.Name)}
+			return &wire.Refusal{Code: http.StatusForbidden, Message: fmt.Sprintf("worker %s connects from the address of %s", worker.Name, p.Name)}
 		}
 	}
 	return nil
@@ -221,7 +221,7 @@ func (s *Server) renewWorker(w http.ResponseWriter, r *http.Request, worker *v1a
 	}
 	requests := map[identity.Use][]byte{identity.UseWorker: req.Request}
 	if is, err := identity.RequestFingerprint(requests); err != nil || is != worker.Spec.Fingerprint {
-		return nil, &wire.Refusal{Code: http.StatusBadRequest, Message: "the request is not made with the worker's key"}
+		return nil, &wire.Refusal{Code: http.StatusBadRequest, Message: "the request is not signed with the worker's key"}
 	}
 	return s.Signer.SignWorker(member.Name(worker.Name), member.ServerID(worker.Spec.ServerID), roster.ChooseWorkerAddress(worker, r.RemoteAddr), req.Request)
 }

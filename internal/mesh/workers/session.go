@@ -43,7 +43,7 @@ func putLatest[T any](c chan T, v T) {
 // of each other that they live.
 func (s *Server) connectWorker(w http.ResponseWriter, r *http.Request, worker *v1alpha1.Peer) {
 	if !s.Store.Verified() { // what it read here could be of the past, or nothing
-		wire.WriteReply(s.Log, w, r, nil, &wire.Refusal{Code: http.StatusServiceUnavailable, Message: "this peer does not know yet whether its data are current", Hint: "ask another peer"})
+		wire.WriteReply(s.Log, w, r, nil, &wire.Refusal{Code: http.StatusServiceUnavailable, Message: "this peer does not know yet whether its data is current", Hint: "try another peer"})
 		return
 	}
 	if conn := s.upgradeRequest(w, r, presence.Protocol); conn != nil {
@@ -107,7 +107,7 @@ func (s *Server) runSession(ctx context.Context, session *presence.Session, work
 	if !s.forgetSession(name, own) {
 		return // it has connected again
 	}
-	s.Log.DebugContext(ctx, "the connection to a worker has ended", "worker", name, "err", err)
+	s.Log.DebugContext(ctx, "the connection to a worker has closed", "worker", name, "err", err)
 	if s.Roster.FindPeer(worker.Name) == nil { // it has left, or was removed
 		s.Gossip.ReportWorkerStop(name, boot, gossip.Leaving)
 	}
@@ -164,7 +164,7 @@ func (s *Server) sendReports(ctx context.Context, own *workerSession, name membe
 			return
 		}
 		if err := keys.RecordWorkerStep(ctx, s.Store, s.Keyring.Load(), name, authorities); err != nil { // it says the same when it connects again
-			s.Log.DebugContext(ctx, "a worker's progress was not written down", "worker", name, "err", err)
+			s.Log.DebugContext(ctx, "cannot save a worker's progress", "worker", name, "err", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -193,6 +193,6 @@ func (s *Server) recordAddress(ctx context.Context, worker *v1alpha1.Peer, at ne
 	moved.Spec.Addresses = []string{at.String()}
 	delete(moved.Annotations, roster.SpecBefore)
 	if _, err := s.Peers.Update(ctx, moved, metav1.UpdateOptions{}); err != nil && !apierrors.IsConflict(err) { // another peer has written it
-		s.Log.WarnContext(ctx, "the new address of a worker is not on record yet", "worker", worker.Name, "address", at, "err", err)
+		s.Log.WarnContext(ctx, "cannot record a worker's new address yet", "worker", worker.Name, "address", at, "err", err)
 	}
 }

@@ -20,7 +20,7 @@ func (s *Server) keepUplink(ctx context.Context, worker *v1alpha1.Peer, told <-c
 		err := roster.RecordUplink(ctx, s.Peers, member.Name(worker.Name), member.ServerID(worker.Spec.ServerID), u)
 		if roster.IsUplinkRefused(err) && !warned {
 			warned = true
-			s.Log.WarnContext(ctx, "what a worker says of its uplink is refused", "worker", worker.Name, "err", err)
+			s.Log.WarnContext(ctx, "rejected the uplink that a worker reported", "worker", worker.Name, "err", err)
 		}
 		return err == nil || roster.IsUplinkRefused(err)
 	})
