@@ -90,6 +90,7 @@ var pure = map[string]bool{
 	"api/dra": true, "api/fencing": true, "api/fencing/rule": true, "gossip/view": true, "ingress/gateway": true, "ingress/route": true, "kubelet/admission": true, "kubelet/allocation": true, "kubelet/hostport": true, "kubelet/lifecycle": true,
 	"kubelet/nodestatus": true, "kubelet/pressure": true, "kubelet/topology": true, "policy/render": true, "proxy/owner": true, "proxy/render": true, "raftstore/decide": true, "raftstore/fsm": true,
 	"sched/decide": true, "clusterset/merge": true, "api/vertical": true, "controllers/nodegroup/plan": true, "internal/host/podprobe/verdict": true,
+	"internal/volume/replica": true,
 }
 
 var impure = []string{"net", "os", "os/exec", "log/slog"}
