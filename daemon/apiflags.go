@@ -36,8 +36,8 @@ type APIConfig struct {
 	TLSCipherSuites []string
 }
 
-// auditFlags lists the audit flags of upstream's API server that a peer takes too.
-func auditFlags() []string {
+// listAuditFlags lists the audit flags of upstream's API server that a peer takes too.
+func listAuditFlags() []string {
 	return []string{
 		"audit-policy-file", "audit-log-path", "audit-log-maxage", "audit-log-maxbackup", "audit-log-maxsize", "audit-log-format",
 		"audit-log-compress", "audit-log-mode", "audit-log-truncate-enabled",
@@ -70,7 +70,7 @@ func (c *APIConfig) addFlags(fs *pflag.FlagSet) {
 	}
 	all := pflag.NewFlagSet("audit", pflag.ContinueOnError)
 	c.Audit.AddFlags(all)
-	for _, name := range auditFlags() {
+	for _, name := range listAuditFlags() {
 		fs.AddFlag(all.Lookup(name))
 	}
 }
@@ -132,8 +132,8 @@ func (c *APIConfig) checkTLS() error {
 	return nil
 }
 
-// serverTLS returns the TLS versions and cipher suites for the peer's servers. The flags have been checked.
-func (c *APIConfig) serverTLS() *tls.Config {
+// newServerTLS returns the TLS versions and cipher suites for the peer's servers. The flags have been checked.
+func newServerTLS(c APIConfig) *tls.Config {
 	oldest, _ := cliflag.TLSVersion(c.TLSMinVersion)
 	suites, _ := cliflag.TLSCipherSuites(c.TLSCipherSuites)
 	return &tls.Config{MinVersion: oldest, CipherSuites: suites}
@@ -142,12 +142,12 @@ func (c *APIConfig) serverTLS() *tls.Config {
 // CheckFiles says what is wrong with the files that the kubelet, the scheduler and the API server
 // are given, before anything is made or started. Its error joins one for each.
 func (c *Config) CheckFiles(ctx context.Context) error {
-	_, err := c.readSchedulerFile()
-	return errors.Join(c.checkKubeletFiles(), err, c.apiFiles().CheckFiles(ctx))
+	_, err := readSchedulerFile(*c)
+	return errors.Join(c.checkKubeletFiles(), err, c.describeAPIFiles().CheckFiles(ctx))
 }
 
-// apiFiles is the part of the API server's configuration that names files.
-func (c *Config) apiFiles() *apiserver.Config {
+// describeAPIFiles is the part of the API server's configuration that names files.
+func (c *Config) describeAPIFiles() *apiserver.Config {
 	return &apiserver.Config{
 		AuthenticationFile: c.AuthenticationConfig, AuthorizationFile: c.AuthorizationConfig,
 		TokenWebhook:  apiserver.TokenWebhook{File: c.TokenWebhookConfig, Version: c.TokenWebhookVersion},

@@ -9,7 +9,7 @@ import (
 // selectControllers returns the controllers that run while this peer has their role. In a cloud our own
 // load balancers run only if they are named: a Service that the cloud is to keep inside would be open
 // at the machines' public addresses until the cloud has answered.
-func (c *Config) selectControllers() (controllers.Selection, error) {
+func selectControllers(c Config) (controllers.Selection, error) {
 	s, err := controllers.Select(c.Controllers)
 	if err == nil && c.Cloud.Name != "" {
 		s.DisableUnlessNamed(controllers.LoadBalancers)

@@ -48,8 +48,8 @@ func (c *Config) checkParts() error {
 	return c.Cloud.Check()
 }
 
-// declinedRoles returns the roles that this peer never holds.
-func (c *Config) declinedRoles() []role.Name {
+// listDeclinedRoles returns the roles that this peer never holds.
+func listDeclinedRoles(c Config) []role.Name {
 	var out []role.Name
 	if !c.Scheduler {
 		out = append(out, role.Scheduler)
@@ -63,8 +63,8 @@ func (c *Config) declinedRoles() []role.Name {
 // errNoEngine is returned where an API-only peer is asked for its container engine.
 var errNoEngine = errors.New("engine: this peer has none, it is only an API server")
 
-// checkVIPFlag refuses a --vip that this machine could not answer for.
-func (c *Config) checkVIPFlag() error {
+// checkVIP refuses a --vip that this machine could not answer for.
+func checkVIP(c Config) error {
 	if c.VIP == "" {
 		return nil
 	}

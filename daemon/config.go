@@ -266,7 +266,7 @@ func (c *Config) Complete() error {
 			return fmt.Errorf("%s %d: must be between 1 and 65535", flag, port)
 		}
 	}
-	if _, err := c.evictionHard(); err != nil {
+	if _, err := c.parseEvictionHard(); err != nil {
 		return err
 	}
 	if c.ImageHigh < 1 || c.ImageHigh > 100 {
@@ -328,8 +328,8 @@ func (c *Config) checkNetwork() error {
 	return nil
 }
 
-// evictionHard are the thresholds as the kubelet takes them, nil for its own.
-func (c *Config) evictionHard() (map[string]string, error) {
+// parseEvictionHard are the thresholds as the kubelet takes them, nil for its own.
+func (c *Config) parseEvictionHard() (map[string]string, error) {
 	var out map[string]string
 	for _, text := range c.EvictionHard {
 		signal, amount, ok := strings.Cut(text, "<")
@@ -394,3 +394,6 @@ func (c Config) Save() error {
 
 // IsBehindNAT reports whether the peer that [FindPeer] has found is not reached at its addresses.
 func (c *Config) IsBehindNAT() bool { return c.behindNAT }
+
+// isWorker reports whether c was loaded from the data directory of a worker.
+func isWorker(c Config) bool { return c.worker }

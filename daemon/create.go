@@ -27,7 +27,7 @@ func Create(ctx context.Context, c Config, now time.Time) (err error) {
 	if err := datadir.CheckNoStore(c.DataDir); err != nil {
 		return err
 	}
-	if err := c.checkVIPFlag(); err != nil {
+	if err := checkVIP(c); err != nil {
 		return err
 	}
 	if err := errors.Join(Check(ctx, c), ProbeEngine(ctx, c)); err != nil {
@@ -48,18 +48,18 @@ func Create(ctx context.Context, c Config, now time.Time) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := c.keyringDir().Create(keyring); err != nil {
+	if err := describeMachine(c).Keys().Create(keyring); err != nil {
 		return err
 	}
-	return c.writeFirstPeer(keyring, datadir.NewServerID(), now)
+	return writeFirstPeer(c, keyring, datadir.NewServerID(), now)
 }
 
 // writeFirstPeer writes the certificates, the administrator's kubeconfig and the record of a
 // cluster's first peer. The keyring must be there.
-func (c Config) writeFirstPeer(keyring *identity.Keyring, id member.ServerID, now time.Time) error {
+func writeFirstPeer(c Config, keyring *identity.Keyring, id member.ServerID, now time.Time) error {
 	r := &datadir.Record{
 		Name: member.Name(c.Name), ServerID: id, First: true,
-		Settings: c.sharedSettings(), SANs: c.TLSSANs,
+		Settings: extractSettings(c), SANs: c.TLSSANs,
 	}
 	if !c.APIOnly() {
 		var err error
@@ -67,14 +67,14 @@ func (c Config) writeFirstPeer(keyring *identity.Keyring, id member.ServerID, no
 			return err
 		}
 	}
-	certs, _, err := c.keyringDir().Ensure(keyring, r.DescribeMachine(c.Addresses), now)
+	certs, _, err := describeMachine(c).Keys().Ensure(keyring, r.DescribeMachine(c.Addresses), now)
 	if err != nil {
 		return err
 	}
-	if err := datadir.WriteKubeconfig(c.machine(), keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin]); err != nil {
+	if err := datadir.WriteKubeconfig(describeMachine(c), keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin]); err != nil {
 		return err
 	}
-	return r.CreateFiles(c.machine(), c.Save)
+	return r.CreateFiles(describeMachine(c), c.Save)
 }
 
 // CreateFrom makes the data directory of the first peer of a cluster that goes on with the
@@ -98,8 +98,8 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 	if err != nil {
 		return err
 	}
-	c.adoptSettings(s)
-	if err := c.checkVIPFlag(); err != nil {
+	adoptSettings(&c, s)
+	if err := checkVIP(c); err != nil {
 		return err
 	}
 	if err := Check(ctx, c); err != nil {
@@ -124,15 +124,15 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 		return err
 	}
 	keyring.Cluster = keyring.Cluster.Restored()
-	if err := c.keyringDir().Create(keyring); err != nil {
+	if err := describeMachine(c).Keys().Create(keyring); err != nil {
 		return err
 	}
 	id := datadir.NewServerID()
-	if err := snapshot.RestoreStore(c.machine(), id, keyring.Cluster.Incarnation, state); err != nil {
+	if err := snapshot.RestoreStore(describeMachine(c), id, keyring.Cluster.Incarnation, state); err != nil {
 		return err
 	}
 	// Only now: a damaged backup must not cost the kubeconfig that was there.
-	if err := c.writeFirstPeer(keyring, id, now); err != nil {
+	if err := writeFirstPeer(c, keyring, id, now); err != nil {
 		return err
 	}
 	if err := atomicfile.Remove(unfinished); err != nil {

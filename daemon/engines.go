@@ -29,8 +29,8 @@ func (n *node) followDropIns(ctx context.Context) error {
 	return n.engine.FollowDropIns(ctx, restart, n.troubles.reporterFor("drop-ins"))
 }
 
-// ownPodLabels returns the labels by which this peer's pods are known in a container engine.
-func (c *Config) ownPodLabels() map[string]string { return map[string]string{cri.LabelNode: c.Name} }
+// listPodLabels returns the labels by which this peer's pods are known in a container engine.
+func listPodLabels(c Config) map[string]string { return map[string]string{cri.LabelNode: c.Name} }
 
 // checkEngineChange refuses another engine while pods of the one before run: the new one would
 // start them a second time.
@@ -73,7 +73,7 @@ func Clean(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	err = e.Clean(ctx, c.ownPodLabels()) // while it has the network's configuration
+	err = e.Clean(ctx, listPodLabels(c)) // while it has the network's configuration
 	if !datapath.NoNftables {
 		err = errors.Join(err, nft.NewFilter("").Clean(ctx), nft.WriteRelays("", nil))
 	}

@@ -15,14 +15,14 @@ func (n *node) makePodFencing(kit component.Kit) *fence.Pods {
 		Kit: kit, LeaseTime: n.FencingTime, StateDir: n.StateDir, CgroupRoot: n.CgroupParent,
 		CountVoters: n.countVoters, Log: n.log.With("component", "fencing"),
 	}
-	if !n.hasWatchdog() {
+	if !hasWatchdog(n.Config) {
 		c.LeaseTime = 0 // nobody would end them
 	}
 	return fence.NewPods(c)
 }
 
 // hasWatchdog reports whether a guard started this daemon that has a watchdog: older ones do not.
-func (c Config) hasWatchdog() bool {
+func hasWatchdog(c Config) bool {
 	g, err := guard.Load(filepath.Join(c.StateDir, datadir.GuardFile))
 	return err == nil && g.Watchdog != nil
 }

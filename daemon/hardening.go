@@ -27,12 +27,6 @@ type Control struct {
 // CheckHardening compares a peer's settings and files with the rules that a setting can break.
 // docs/operate/security.md has those that always hold, and those that are about what is in the cluster.
 func CheckHardening(c Config, configFile string) []Control {
-	keeps := func(ok bool, remedy string) string {
-		if ok {
-			return ""
-		}
-		return remedy
-	}
 	files := []string{
 		configFile, c.DataDir, c.Kubeconfig, c.ManifestsDir, c.ProvidersDir, c.Cloud.ConfigFile, c.SchedulerConfig, c.Logs.Forward.HeadersFile, c.Logs.Forward.KeyFile,
 		c.AuthenticationConfig, c.AuthorizationConfig, c.TokenWebhookConfig, c.API.AdmissionFile, c.API.EncryptionFile,
@@ -41,7 +35,7 @@ func CheckHardening(c Config, configFile string) []Control {
 	}
 	all := []Control{{"1.1", "only root reads the peer's data, kubeconfig and configuration", findOpenFile(files)}}
 	if !c.worker {
-		all = append(all, c.checkAPIHardening(keeps)...)
+		all = append(all, c.checkAPIHardening()...)
 	}
 	if c.APIOnly() {
 		return all
@@ -49,12 +43,20 @@ func CheckHardening(c Config, configFile string) []Control {
 	given, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // a bad one keeps the peer from starting
 	k := given.settings
 	return append(all,
-		Control{"4.2", "containers have a seccomp profile unless they ask for another", keeps(k.SeccompDefault != nil && *k.SeccompDefault, "say --seccomp-default")},
-		Control{"4.2", "a pod's processes are bounded", keeps(k.PodPidsLimit == nil || *k.PodPidsLimit > 0, "leave --pod-max-pids and podPidsLimit out, or give them a number")},
+		Control{"4.2", "containers have a seccomp profile unless they ask for another", adviseUnless(k.SeccompDefault != nil && *k.SeccompDefault, "say --seccomp-default")},
+		Control{"4.2", "a pod's processes are bounded", adviseUnless(k.PodPidsLimit == nil || *k.PodPidsLimit > 0, "leave --pod-max-pids and podPidsLimit out, or give them a number")},
 	)
 }
 
-func (c *Config) checkAPIHardening(keeps func(ok bool, remedy string) string) []Control {
+// adviseUnless returns the remedy of a rule that is not met, "" if it is.
+func adviseUnless(ok bool, remedy string) string {
+	if ok {
+		return ""
+	}
+	return remedy
+}
+
+func (c *Config) checkAPIHardening() []Control {
 	var authentication struct {
 		Anonymous *struct {
 			Enabled    bool
@@ -69,23 +71,23 @@ func (c *Config) checkAPIHardening(keeps func(ok bool, remedy string) string) []
 	anonymous, log := authentication.Anonymous, c.API.Audit.LogOptions
 	audits := c.API.Audit.PolicyFile != "" && (log.Path != "" || c.API.Audit.WebhookOptions.ConfigFile != "")
 	all := []Control{
-		{"1.2", "anonymous requests are refused, but for named paths", keeps(anonymous != nil && (!anonymous.Enabled || len(anonymous.Conditions) > 0), "say so in --authentication-config")},
-		{"1.2", "Secrets are encrypted", keeps(!slices.ContainsFunc(encryption.Resources, leavesSecretsPlain), "put another provider before identity in --encryption-provider-config")},
-		{"1.2", "profiles are not served", keeps(!c.API.Profiling, "say --profiling=false")},
-		{"1.2", "all TLS is forward secret and authenticated", keeps(c.API.TLSMinVersion == "VersionTLS13" || len(c.API.TLSCipherSuites) > 0 && !slices.ContainsFunc(c.API.TLSCipherSuites, isWeakSuite),
+		{"1.2", "anonymous requests are refused, but for named paths", adviseUnless(anonymous != nil && (!anonymous.Enabled || len(anonymous.Conditions) > 0), "say so in --authentication-config")},
+		{"1.2", "Secrets are encrypted", adviseUnless(!slices.ContainsFunc(encryption.Resources, leavesSecretsPlain), "put another provider before identity in --encryption-provider-config")},
+		{"1.2", "profiles are not served", adviseUnless(!c.API.Profiling, "say --profiling=false")},
+		{"1.2", "all TLS is forward secret and authenticated", adviseUnless(c.API.TLSMinVersion == "VersionTLS13" || len(c.API.TLSCipherSuites) > 0 && !slices.ContainsFunc(c.API.TLSCipherSuites, isWeakSuite),
 			"say --tls-min-version=VersionTLS13, or name suites with ECDHE and GCM or CHACHA20")},
 	}
 	for _, name := range []string{"AlwaysPullImages", "DenyServiceExternalIPs", "EventRateLimit"} {
-		all = append(all, Control{"1.2", "the admission plugin " + name + " runs", keeps(slices.Contains(c.API.EnablePlugins, name), "add it to --enable-admission-plugins")})
+		all = append(all, Control{"1.2", "the admission plugin " + name + " runs", adviseUnless(slices.Contains(c.API.EnablePlugins, name), "add it to --enable-admission-plugins")})
 	}
 	for _, name := range []string{"NamespaceLifecycle", "NodeRestriction", "PodSecurity", "ServiceAccount"} {
-		all = append(all, Control{"1.2", "the admission plugin " + name + " runs", keeps(!slices.Contains(c.API.DisablePlugins, name), "take it out of --disable-admission-plugins")})
+		all = append(all, Control{"1.2", "the admission plugin " + name + " runs", adviseUnless(!slices.Contains(c.API.DisablePlugins, name), "take it out of --disable-admission-plugins")})
 	}
 	return append(all,
-		Control{"1.2", "an audit log is kept for 30 days, in 10 files of 100 MB", keeps(audits && log.Path != "" && log.Path != "-" && log.MaxAge >= 30 && log.MaxBackups >= 10 && log.MaxSize >= 100,
+		Control{"1.2", "an audit log is kept for 30 days, in 10 files of 100 MB", adviseUnless(audits && log.Path != "" && log.Path != "-" && log.MaxAge >= 30 && log.MaxBackups >= 10 && log.MaxSize >= 100,
 			"say --audit-log-path, --audit-log-maxage=30, --audit-log-maxbackup=10 and --audit-log-maxsize=100")},
-		Control{"3.2", "there is an audit policy", keeps(audits, "say --audit-policy-file")},
-		Control{"5.2", "pods keep the baseline where their namespace says nothing else", keeps(c.enforcesBaseline(admission.Plugins),
+		Control{"3.2", "there is an audit policy", adviseUnless(audits, "say --audit-policy-file")},
+		Control{"5.2", "pods keep the baseline where their namespace says nothing else", adviseUnless(c.enforcesBaseline(admission.Plugins),
 			"give PodSecurity the default `enforce: baseline` in --admission-control-config-file")},
 	)
 }

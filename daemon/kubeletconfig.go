@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -29,10 +30,10 @@ import (
 	"skein.dev/skein/kubelet/staticpod"
 )
 
-// ownKubeletSettings returns the kubelet's settings that flags and the mesh decide, and
+// deriveKubeletSettings returns the kubelet's settings that flags and the mesh decide, and
 // no file can change. A flag that has its default says nothing: a peer keeps the values
 // of its flags, not which of them were given.
-func (c Config) ownKubeletSettings() configfile.Settings {
+func (c Config) deriveKubeletSettings() configfile.Settings {
 	s := configfile.Settings{
 		Port: int32(c.NodePort), ClusterDomain: c.ClusterDomain, CgroupRoot: c.CgroupParent, ContainerRuntimeEndpoint: c.RuntimeEndpoint,
 	}
@@ -42,7 +43,7 @@ func (c Config) ownKubeletSettings() configfile.Settings {
 	if c.ImageHigh != DefaultConfig().ImageHigh {
 		s.ImageGCHighThresholdPercent = new(int32(c.ImageHigh))
 	}
-	s.EvictionHard, _ = c.evictionHard() // Complete has refused bad ones
+	s.EvictionHard, _ = c.parseEvictionHard() // Complete has refused bad ones
 	if c.PodMaxPIDs != 0 {
 		s.PodPidsLimit = &c.PodMaxPIDs
 	}
@@ -62,7 +63,7 @@ type kubeletConfig struct {
 // readKubeletConfig reads a file and its drop-ins, and lets the peer's own settings outrank them.
 func (c Config) readKubeletConfig(file, dropIns string) (k kubeletConfig, err error) {
 	if k.document, err = configfile.Read(file, dropIns); err == nil {
-		k.settings, k.ignored, err = k.document.Resolve(c.ownKubeletSettings())
+		k.settings, k.ignored, err = k.document.Resolve(c.deriveKubeletSettings())
 	}
 	if err == nil {
 		err = kubelet.CheckResources(k.settings, c.DataDir)
@@ -144,22 +145,22 @@ func newStaticPodPreparer(ctx context.Context) func(*corev1.Pod) error {
 // loadKubeletSettings returns the settings for the kubelet of a daemon that starts. If the
 // files have been spoilt since the last start, that start's settings hold: the guard
 // restarts a daemon unasked, and the mesh must not lose a voter to a typing error.
-func (n *node) loadKubeletSettings(ctx context.Context) (configfile.Settings, error) {
-	last := filepath.Join(n.DataDir, datadir.LastKubeletConfigFile)
-	k, err := n.readKubeletConfig(n.KubeletConfig, n.KubeletConfigDir)
+func loadKubeletSettings(ctx context.Context, c Config, log *slog.Logger) (configfile.Settings, error) {
+	last := filepath.Join(c.DataDir, datadir.LastKubeletConfigFile)
+	k, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir)
 	if err != nil {
-		before, lastErr := n.readKubeletConfig(last, "")
+		before, lastErr := c.readKubeletConfig(last, "")
 		if lastErr != nil {
 			return k.settings, parts.Fatal(err)
 		}
-		n.log.ErrorContext(ctx, "the kubelet's configuration is not read, that of the last start holds", "err", err)
+		log.ErrorContext(ctx, "the kubelet's configuration is not read, that of the last start holds", "err", err)
 		return before.settings, nil
 	}
 	for _, i := range k.ignored {
-		n.log.WarnContext(ctx, "setting of the kubelet not honoured", "field", i.Field, "why", i.Why)
+		log.WarnContext(ctx, "setting of the kubelet not honoured", "field", i.Field, "why", i.Why)
 	}
 	if err := keepDocument(last, k.document); err != nil {
-		n.log.WarnContext(ctx, "no copy of the kubelet's configuration is kept", "err", err)
+		log.WarnContext(ctx, "no copy of the kubelet's configuration is kept", "err", err)
 	}
 	return k.settings, nil
 }
@@ -179,9 +180,9 @@ func keepDocument(path string, d configfile.Document) error {
 	return atomicfile.WriteSynced(path, raw, 0o600)
 }
 
-// diskReserve returns how many bytes of a disk must stay free: with less the node has the
+// computeDiskReserve returns how many bytes of a disk must stay free: with less the node has the
 // condition DiskPressure and evicts pods.
-func (c Config) diskReserve(capacity int64) int64 {
+func (c Config) computeDiskReserve(capacity int64) int64 {
 	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // CheckFiles has refused a bad one
 	thresholds, _ := pressure.ListThresholds(&k.settings)
 	var most int64

@@ -8,39 +8,39 @@ import (
 	"testing"
 )
 
-func newNodeWithKubeletConfig(t *testing.T) (n *node, write func(text string)) {
+func newConfigWithKubeletFile(t *testing.T) (c Config, write func(text string)) {
 	t.Helper()
-	n = &node{Config: DefaultConfig(), log: slog.New(slog.DiscardHandler)}
-	n.DataDir, n.KubeletConfig = t.TempDir(), filepath.Join(t.TempDir(), "config.yaml")
-	return n, func(text string) {
-		if err := os.WriteFile(n.KubeletConfig, []byte("apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n"+text), 0o600); err != nil {
+	c = DefaultConfig()
+	c.DataDir, c.KubeletConfig = t.TempDir(), filepath.Join(t.TempDir(), "config.yaml")
+	return c, func(text string) {
+		if err := os.WriteFile(c.KubeletConfig, []byte("apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n"+text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
 func TestFlagsOutrankTheKubeletsFile(t *testing.T) {
-	n, write := newNodeWithKubeletConfig(t)
-	n.PodMaxPIDs = 100
+	c, write := newConfigWithKubeletFile(t)
+	c.PodMaxPIDs = 100
 	write("podPidsLimit: 200\nimageGCHighThresholdPercent: 90\nclusterDNS: [10.96.0.10]")
-	s, err := n.loadKubeletSettings(t.Context())
+	s, err := loadKubeletSettings(t.Context(), c, slog.New(slog.DiscardHandler))
 	if err != nil || *s.PodPidsLimit != 100 || *s.ImageGCHighThresholdPercent != 90 {
 		t.Fatalf("got %+v, %v", s, err)
 	}
-	if got := n.adviseKubeletConfig(t.Context()); len(got) != 1 || !strings.Contains(got[0], "podPidsLimit is ignored") {
+	if got := c.adviseKubeletConfig(t.Context()); len(got) != 1 || !strings.Contains(got[0], "podPidsLimit is ignored") {
 		t.Errorf("got %q", got)
 	}
 }
 
 func TestADaemonRestartsThoughTheKubeletsFileIsSpoilt(t *testing.T) {
-	n, write := newNodeWithKubeletConfig(t)
+	c, write := newConfigWithKubeletFile(t)
 	for _, text := range []string{"maxPods: 7", "maxPods: seven"} {
 		write(text)
-		if s, err := n.loadKubeletSettings(t.Context()); err != nil || s.MaxPods != 7 {
+		if s, err := loadKubeletSettings(t.Context(), c, slog.New(slog.DiscardHandler)); err != nil || s.MaxPods != 7 {
 			t.Errorf("%s: got %d, %v", text, s.MaxPods, err)
 		}
 	}
-	if n.checkKubeletFiles() == nil {
+	if c.checkKubeletFiles() == nil {
 		t.Error("the command would not say what is wrong")
 	}
 }
@@ -66,11 +66,11 @@ func TestOnlyTheCommandRefusesASchedulersFileThatIsGone(t *testing.T) {
 
 func TestDiskReserveFollowsEvictionThresholds(t *testing.T) {
 	c := DefaultConfig()
-	if got := c.diskReserve(100<<30) >> 30; got != 15 {
+	if got := c.computeDiskReserve(100<<30) >> 30; got != 15 {
 		t.Errorf("by default %d GiB of 100 stay free, want 15", got)
 	}
 	c.EvictionHard = []string{"imagefs.available<5%"}
-	if got := c.diskReserve(100<<30) >> 30; got != 5 {
+	if got := c.computeDiskReserve(100<<30) >> 30; got != 5 {
 		t.Errorf("%d GiB of 100 stay free, want 5", got)
 	}
 }

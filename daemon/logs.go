@@ -29,8 +29,6 @@ type LogsConfig struct {
 	MaxSize   string // a quantity of Kubernetes
 	Retention time.Duration
 	Forward   forward.Target
-
-	forwardHealth *forward.Health // nil but in a daemon that forwards
 }
 
 func defaultLogsConfig() LogsConfig { return LogsConfig{MaxSize: "2Gi", Retention: 7 * 24 * time.Hour} }
@@ -75,6 +73,8 @@ type nodeLogs struct {
 	ofPeer   logs.RecorderConfig
 	recorder *logs.Recorder
 	searcher *logs.Searcher
+
+	forwardHealth *forward.Health
 }
 
 // makeLogRecorder makes what keeps the logs of this machine, before its kubelet.
@@ -89,7 +89,7 @@ func (n *node) makeLogRecorder() {
 	c.Pods, c.Namespaces = n.informers, cmp.Or(n.policyInformers, n.informers)
 	if c.Forward.URL != "" {
 		c.ForwardHealth = new(forward.Health)
-		n.Logs.forwardHealth, n.nodeAPI.metrics = c.ForwardHealth, append(n.nodeAPI.metrics, c.ForwardHealth)
+		n.logs.forwardHealth, n.nodeAPI.metrics = c.ForwardHealth, append(n.nodeAPI.metrics, c.ForwardHealth)
 	}
 	n.logs.recorder = logs.NewRecorder(c)
 	n.historyAPI.Handle(logs.NodePath, n.logs.recorder)

@@ -142,7 +142,7 @@ func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 		return err
 	}
 	if n.proxy, err = proxy.New(proxy.Config{
-		Kit: kit, Backend: backend, Mode: string(n.datapath.Proxy), View: n.view, Own: dnsAddrs, Reserved: n.reservedAddresses(), Ports: &n.hostPorts, Listeners: n.listForeignListeners,
+		Kit: kit, Backend: backend, Mode: string(n.datapath.Proxy), View: n.view, Own: dnsAddrs, Reserved: listReserved(n.Config), Ports: &n.hostPorts, Listeners: n.listForeignListeners,
 		LinkedRanges: func() ([]netip.Prefix, <-chan struct{}) { return n.router.WatchRanges() }, // a worker makes its router later
 		Listen:       n.listenForStrangers, Metrics: func(ctx context.Context) (net.Listener, error) { return n.listenForStrangers(ctx, proxy.MetricsPort) },
 	}); err != nil {
@@ -192,8 +192,8 @@ func (n *node) makeVolumes(ctx context.Context, kits *kits) error {
 		return fmt.Errorf("make client for snapshots: %w", err)
 	}
 	n.volumes, err = localdisk.New(localdisk.Config{
-		NodeID: string(n.record.Name), Dir: n.volumesPath(), VolumeGroup: n.VolumeGroup, KubeletDir: n.agentDirs.kubelet,
-		KeepFree: n.volumesReserve, Version: n.version, Log: kit.Log,
+		NodeID: string(n.record.Name), Dir: findVolumesDir(n.Config), VolumeGroup: n.VolumeGroup, KubeletDir: n.agentDirs.kubelet,
+		KeepFree: func(capacity int64) int64 { return reserveDiskBesideVolumes(n.Config, capacity) }, Version: n.version, Log: kit.Log,
 	})
 	if err != nil {
 		return err
@@ -202,16 +202,16 @@ func (n *node) makeVolumes(ctx context.Context, kits *kits) error {
 	return err
 }
 
-// reservedAddresses returns the addresses and ports that Services and host ports cannot have,
+// listReserved returns the addresses and ports that Services and host ports cannot have,
 // because peers use them. All peers are assumed to use the same ports.
-func (n *node) reservedAddresses() render.Reserved {
+func listReserved(c Config) render.Reserved {
 	return render.Reserved{
-		Ranges: slices.Concat(n.ClusterCIDRs, n.ServiceCIDRs),
+		Ranges: slices.Concat(c.ClusterCIDRs, c.ServiceCIDRs),
 		Ports: []lb.Port{
-			{Protocol: lb.TCP, Number: uint16(n.Port)},
-			{Protocol: lb.UDP, Number: uint16(n.Port)},
-			{Protocol: lb.TCP, Number: uint16(n.GuardPort)},
-			{Protocol: lb.TCP, Number: uint16(n.NodePort)},
+			{Protocol: lb.TCP, Number: uint16(c.Port)},
+			{Protocol: lb.UDP, Number: uint16(c.Port)},
+			{Protocol: lb.TCP, Number: uint16(c.GuardPort)},
+			{Protocol: lb.TCP, Number: uint16(c.NodePort)},
 			{Protocol: lb.TCP, Number: proxy.HealthPort},
 			{Protocol: lb.TCP, Number: proxy.MetricsPort},
 			{Protocol: lb.TCP, Number: schedulerPort},
@@ -219,7 +219,7 @@ func (n *node) reservedAddresses() render.Reserved {
 			{Protocol: lb.TCP, Number: apiserver.DNSMetricsPort},
 			{Protocol: lb.UDP, Number: network.VXLANPort},
 		},
-		FirstNodePort: uint16(n.nodePorts().First), LastNodePort: uint16(n.nodePorts().Last),
+		FirstNodePort: uint16(parseNodePorts(c).First), LastNodePort: uint16(parseNodePorts(c).Last),
 	}
 }
 
@@ -228,7 +228,7 @@ func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 	if err != nil {
 		return err
 	}
-	given, err := n.loadKubeletSettings(ctx)
+	given, err := loadKubeletSettings(ctx, n.Config, n.log)
 	if err != nil {
 		return err
 	}
@@ -284,7 +284,7 @@ func (n *node) nodeParts() []Part {
 		{Name: "pod-probe", Run: n.podProbe.Run, Restart: true}, // after all that it asks, and it stops before them
 	}
 	parts = append(parts, Part{Name: "files", Restart: true, Run: func(ctx context.Context) error { // on the Node: files that are not used
-		return watchFiles(ctx, n.Config, n.troubles.reporterFor(unusedFiles))
+		return watchFiles(ctx, n.Config, n.logs.forwardHealth, n.troubles.reporterFor(unusedFiles))
 	}})
 	if n.engine.Embedded() {
 		parts = append(parts, Part{Name: "handlers", Run: n.followDropIns, Restart: true}) // of RuntimeClasses
@@ -355,7 +355,7 @@ func (n *node) listSeedAddresses() []netip.Addr { return hostaddr.OfPeers(n.own.
 
 // followAddresses ends the daemon when the machine has moved. Addresses that a flag has set only change with it.
 func (n *node) followAddresses(ctx context.Context) error {
-	if !n.foundAddresses {
+	if !describeMachine(n.Config).FoundAddresses {
 		<-ctx.Done()
 		return nil
 	}

@@ -14,8 +14,8 @@ import (
 
 const firstUnprivilegedPort = 1024
 
-// nodePorts returns the range of node ports, the zero value if it is none.
-func (c *Config) nodePorts() apiserver.PortRange {
+// parseNodePorts returns the range of node ports, the zero value if it is none.
+func parseNodePorts(c Config) apiserver.PortRange {
 	r, err := utilnet.ParsePortRange(cmp.Or(c.NodePorts, datadir.DefaultNodePorts))
 	if err != nil || r.Base < 1 || r.Size < 1 {
 		return apiserver.PortRange{}
@@ -26,14 +26,14 @@ func (c *Config) nodePorts() apiserver.PortRange {
 // checkNodePorts refuses a range with a port of the mesh or of Gateways, which a Service would get and
 // not be reached at, or with those of the machines' own services, such as ssh.
 func (c *Config) checkNodePorts() error {
-	r := c.nodePorts()
+	r := parseNodePorts(*c)
 	if r == (apiserver.PortRange{}) {
 		return fmt.Errorf("service-node-port-range %q: want two ports like %s", c.NodePorts, datadir.DefaultNodePorts)
 	}
 	if c.NodePorts == datadir.DefaultNodePorts {
 		return nil // who puts the mesh's ports there knows it
 	}
-	for _, p := range (&node{Config: *c}).reservedAddresses().Ports {
+	for _, p := range listReserved(*c).Ports {
 		if r.First <= int32(p.Number) && int32(p.Number) <= r.Last {
 			return hint.Add(fmt.Errorf("service-node-port-range %s: the mesh itself listens on %d", c.NodePorts, p.Number),
 				"begin at 11000; a Service of type LoadBalancer has ports like 80 on all machines")

@@ -189,7 +189,7 @@ func (p *peer) openStore(context.Context) error {
 	}
 	p.store, err = raftstore.Open(raftstore.Config{
 		Dir: filepath.Join(p.DataDir, datadir.RaftDir), ServerID: p.record.ServerID, Name: p.record.Name,
-		Address: p.machine().Address(), Bootstrap: p.record.First, Declines: p.declinedRoles(),
+		Address: describeMachine(p.Config).Address(), Bootstrap: p.record.First, Declines: listDeclinedRoles(p.Config),
 		Raft:    witness.ThroughTunnels(l.raftNetwork(p.port, link.Raft), p.tunnels, link.Raft),
 		PeerRPC: witness.ThroughTunnels(l.raftNetwork(p.port, link.Peer), p.tunnels, link.Peer), WitnessKeys: p.keyring.ListWitnessKeys,
 		Log: p.log.With("component", "store"), OnTrial: func() bool { return !p.programKept.Load() },
@@ -239,12 +239,12 @@ func (p *peer) makeAPI(context.Context) error {
 		ClientCA: p.keyring.Trusted(identity.Clients), IsRevoked: p.gate.IsRevoked, UntilRevoked: p.gate.UntilRevoked,
 		ServiceAccountKey: p.keyring.Load().ServiceAccount,
 		FrontProxy: apiserver.FrontProxy{
-			CertFile: p.keyringDir().Path(identity.UseFrontProxy), KeyFile: p.keyringDir().Path(identity.UseFrontProxy),
+			CertFile: describeMachine(p.Config).Keys().Path(identity.UseFrontProxy), KeyFile: describeMachine(p.Config).Keys().Path(identity.UseFrontProxy),
 			CA: p.keyring.Trusted(identity.FrontProxy),
 		},
 		AuthenticationFile: p.AuthenticationConfig, AuthorizationFile: p.AuthorizationConfig,
 		TokenWebhook: apiserver.TokenWebhook{File: p.TokenWebhookConfig, Version: p.TokenWebhookVersion},
-		Sealing:      keys.SealingKeys(p.keyring.Load()), ServiceCIDRs: p.ServiceCIDRs, PodCIDRs: p.ClusterCIDRs, NodePorts: p.nodePorts(),
+		Sealing:      keys.SealingKeys(p.keyring.Load()), ServiceCIDRs: p.ServiceCIDRs, PodCIDRs: p.ClusterCIDRs, NodePorts: parseNodePorts(p.Config),
 		Kubelet: apiserver.Kubelet{
 			TLS: asClient(p.certs, identity.UseKubeletClient), CA: p.keyring.Trusted(identity.Serving), Port: int32(p.NodePort),
 		},

@@ -85,9 +85,9 @@ func FindDataDir(path string) string {
 	return ""
 }
 
-// fixedSettings returns the settings that a peer keeps for life, each with the
+// explainFixedSettings returns the settings that a peer keeps for life, each with the
 // reason: the mesh or its containers, which go on while it is stopped, rely on it.
-func fixedSettings() map[string]string {
+func explainFixedSettings() map[string]string {
 	out := map[string]string{
 		"name":          "the mesh knows the peer and its Node by it",
 		"state-dir":     "the sockets of its containers are there, which go on while it is stopped",
@@ -101,7 +101,7 @@ func fixedSettings() map[string]string {
 }
 
 // FixedFlags returns the flags of a new peer that have no other value later.
-func FixedFlags() []string { return slices.Sorted(maps.Keys(fixedSettings())) }
+func FixedFlags() []string { return slices.Sorted(maps.Keys(explainFixedSettings())) }
 
 // Resume completes c, whose flags are fs, with the settings that the peer in
 // c.DataDir was made with: those stay that fs was not told otherwise. It fails
@@ -109,7 +109,7 @@ func FixedFlags() []string { return slices.Sorted(maps.Keys(fixedSettings())) }
 func (c *Config) Resume(flags *pflag.FlagSet) error {
 	kept, err := FindPeer(c.DataDir)
 	if err == nil {
-		err = join.FinishClassChange(kept.machine())
+		err = join.FinishClassChange(describeMachine(kept))
 	}
 	if err != nil {
 		return err
@@ -128,7 +128,7 @@ func (c *Config) Preview(flags *pflag.FlagSet) error {
 	if flagfile.RetypeScalar(c.Name) == kept.Name {
 		c.Name = kept.Name // earlier versions made the peer 1 of the file's `name: 01`
 	}
-	reasons := fixedSettings()
+	reasons := explainFixedSettings()
 	for _, name := range FixedFlags() {
 		f := flags.Lookup(name)
 		if name == "name" && string(foldName(c.Name)) == kept.Name {
@@ -180,8 +180,8 @@ func ContainerEngine(c Config) (*engine.Engine, error) {
 // directories, containerd's configuration. It may run while an older peer does.
 func Prepare(ctx context.Context, c Config, exe string) (*Launch, error) {
 	return launch.Prepare(ctx, launch.Config{
-		Machine: c.machine(), Program: exe, Worker: c.worker, GuardPort: c.GuardPort, CgroupParent: c.CgroupParent,
-		NoProxy:     describeOwnNetwork(c.sharedSettings()),
+		Machine: describeMachine(c), Program: exe, Worker: isWorker(c), GuardPort: c.GuardPort, CgroupParent: c.CgroupParent,
+		NoProxy:     describeOwnNetwork(extractSettings(c)),
 		NewEngine:   func() (*engine.Engine, error) { return newEngine(c, exe, nil) },
 		ListSockets: dnsSockets,
 	})

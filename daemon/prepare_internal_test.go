@@ -64,7 +64,7 @@ func TestADataDirectoryThatWasOpenToAllIsMadePrivate(t *testing.T) {
 	open()
 	keyring, err := identity.NewKeyring(time.Now())
 	if err == nil {
-		err = c.keyringDir().Create(keyring) // an earlier call was killed
+		err = describeMachine(c).Keys().Create(keyring) // an earlier call was killed
 	}
 	if err != nil {
 		t.Fatal(err)

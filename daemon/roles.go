@@ -20,7 +20,7 @@ import (
 // makeRoles makes scheduler and controllers. They run on the peer that holds the role;
 // a peer that declines a role never does, and makes nothing for it.
 func (p *peer) makeRoles(ctx context.Context) error {
-	declines := p.declinedRoles()
+	declines := listDeclinedRoles(p.Config)
 	if !slices.Contains(declines, role.Scheduler) {
 		if err := p.makeScheduler(ctx); err != nil {
 			return err
@@ -47,7 +47,7 @@ func (p *peer) makeScheduler(ctx context.Context) error {
 
 // makeControllers makes the controllers that the flags select, each as a user of its own.
 func (p *peer) makeControllers(ctx context.Context) error {
-	selection, err := p.selectControllers()
+	selection, err := selectControllers(p.Config)
 	if err != nil {
 		return err
 	}

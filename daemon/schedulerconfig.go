@@ -22,7 +22,7 @@ func checkSchedulerConfig(text string) error {
 
 // readSchedulerFile returns the text of --scheduler-config if the scheduler can follow it, "" without
 // the flag.
-func (c *Config) readSchedulerFile() (string, error) {
+func readSchedulerFile(c Config) (string, error) {
 	if c.SchedulerConfig == "" {
 		return "", nil
 	}
@@ -39,7 +39,7 @@ func (c *Config) readSchedulerFile() (string, error) {
 // publishSchedulerFile makes this peer's file the mesh's configuration, unless that has one. No
 // scheduler reads a file: pods would be placed by the luck of who holds the role.
 func (n *node) publishSchedulerFile(ctx context.Context) error {
-	text, err := n.readSchedulerFile()
+	text, err := readSchedulerFile(n.Config)
 	if err != nil { // it was spoilt after the command had checked it
 		n.log.ErrorContext(ctx, "scheduler's file is not read", "err", err)
 		<-ctx.Done()

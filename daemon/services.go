@@ -35,7 +35,7 @@ func boundForwarded(limit int) func(c net.Conn, inside bool) (leave func()) {
 // makeProxyBackend makes what the proxy writes services to. own are the addresses that the peer
 // serves itself.
 func (n *node) makeProxyBackend(own []netip.Addr) (backend proxy.Backend, err error) {
-	table := nft.Config{Own: own, Ports: n.reservedAddresses().Ports, Pods: n.ClusterCIDRs}
+	table := nft.Config{Own: own, Ports: listReserved(n.Config).Ports, Pods: n.ClusterCIDRs}
 	switch n.datapath.Proxy {
 	case network.ProxyIPVS:
 		backend, err = ipvs.New(ipvs.Config{Config: table, ClusterOnly: n.ProxyMode != network.ProxyIPVS})

@@ -10,7 +10,7 @@ import (
 type machineFacts struct{ datapath network.Datapath }
 
 func adviseMachine(c Config, m machineFacts) []string {
-	return preflight.AdviseOn(c.forPreflight(), preflight.Facts{Datapath: m.datapath})
+	return preflight.AdviseOn(forPreflight(c), preflight.Facts{Datapath: m.datapath})
 }
 
 const raftDir = datadir.RaftDir

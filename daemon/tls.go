@@ -11,7 +11,7 @@ import (
 // are others than peers.
 func (p *peer) toClients(use identity.Use) *tls.Config {
 	show := p.certs.PresentCertificate(use)
-	c := p.API.serverTLS()
+	c := newServerTLS(p.API)
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return show() }
 	return c
 }

@@ -21,6 +21,7 @@ import (
 	"skein.dev/skein/internal/userfile"
 	"skein.dev/skein/kubelet/credentials"
 	"skein.dev/skein/kubelet/spec"
+	"skein.dev/skein/logs/forward"
 	"skein.dev/skein/manifests"
 )
 
@@ -166,7 +167,7 @@ func listRefusedFiles(ctx context.Context, c Config) (lines []string) {
 	if c.worker {
 		return lines
 	}
-	_, err = c.readSchedulerFile()
+	_, err = readSchedulerFile(c)
 	note(c.SchedulerConfig, err)
 	if c.AuthenticationConfig != "" {
 		note(c.AuthenticationConfig, (&apiserver.Config{AuthenticationFile: c.AuthenticationConfig}).CheckFiles(ctx))
@@ -179,15 +180,15 @@ func listRefusedFiles(ctx context.Context, c Config) (lines []string) {
 
 // watchFiles tells report which of the administrator's files are not used, and whether logs-forward
 // fails, or nil, whenever that changes, until ctx ends. While all is well it reads them only after
-// one has changed.
-func watchFiles(ctx context.Context, c Config, report func(error)) error {
+// one has changed. forwarder may be nil.
+func watchFiles(ctx context.Context, c Config, forwarder *forward.Health, report func(error)) error {
 	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // listRefusedFiles tells
 	paths := append(listYAMLFiles(c), c.KubeletConfigDir, k.settings.StaticPodPath, findLoginsFile(c),
 		c.Logs.Forward.CAFile, c.Logs.Forward.CertFile, c.Logs.Forward.KeyFile, c.Logs.Forward.HeadersFile, filepath.Join(c.DataDir, datadir.RegistryDir))
 	paths = append(paths, listResolvConfs(c)...)
 	var stamps []string
 	for said := ""; ; {
-		forwarding := c.Logs.forwardHealth.ListWarnings(time.Now())
+		forwarding := forwarder.ListWarnings(time.Now())
 		if now := stampFiles(paths, 2); said != "" || len(forwarding) > 0 || !slices.Equal(now, stamps) {
 			stamps = now
 			switch text := strings.Join(slices.Concat(listRefusedFiles(ctx, c), listUnusedFiles(ctx, c), forwarding), "; "); {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/watch"
 
 	"skein.dev/skein/internal/userfile"
 )
@@ -50,7 +51,7 @@ func TestFilesThatAreNotUsedAreOnTheNodeUntilTheyAreMended(t *testing.T) {
 		defer watch.Wait()
 		defer cancel()
 		troubles := newTroubles()
-		watch.Go(func() { _ = watchFiles(ctx, c, troubles.reporterFor(unusedFiles)) })
+		watch.Go(func() { _ = watchFiles(ctx, c, nil, troubles.reporterFor(unusedFiles)) })
 		look := func() (message string) {
 			time.Sleep(filesPeriod)
 			synctest.Wait()

@@ -19,8 +19,8 @@ import (
 	"skein.dev/skein/localdisk"
 )
 
-// volumesPath returns the directory of pods' volumes.
-func (c Config) volumesPath() string {
+// findVolumesDir returns the directory of pods' volumes.
+func findVolumesDir(c Config) string {
 	if c.VolumesDir != "" {
 		return c.VolumesDir
 	}
@@ -41,7 +41,7 @@ func checkVolumesDir(dir string) error {
 		return fmt.Errorf("volumes-dir: %w", err)
 	case !info.IsDir():
 		return fmt.Errorf("volumes-dir %s: it is no directory", dir)
-	case !onSameDisk(dir, filepath.Dir(dir)):
+	case !isOnSameDisk(dir, filepath.Dir(dir)):
 		below := filepath.Join(dir, "skein")
 		return hint.Add(
 			fmt.Errorf("volumes-dir %s: a disk is mounted there; while it is not, the volumes would seem to be gone", dir),
@@ -54,7 +54,7 @@ func checkVolumesDir(dir string) error {
 // checkMove returns an error if the peer was told to have its volumes elsewhere than before,
 // and they are still there, or cannot be where they are to be.
 func (c Config) checkMove(before Config) error {
-	from, to := before.volumesPath(), c.volumesPath()
+	from, to := findVolumesDir(before), findVolumesDir(c)
 	if from == to {
 		return nil
 	}
@@ -67,27 +67,27 @@ func (c Config) checkMove(before Config) error {
 	return checkVolumesDir(c.VolumesDir)
 }
 
-// onSameDisk reports whether two paths are on one file system. A path that is not there is on
+// isOnSameDisk reports whether two paths are on one file system. A path that is not there is on
 // none.
-func onSameDisk(a, b string) bool {
+func isOnSameDisk(a, b string) bool {
 	var at, other unix.Stat_t
 	return unix.Stat(a, &at) == nil && unix.Stat(b, &other) == nil && at.Dev == other.Dev
 }
 
-// volumesReserve returns how many bytes volumes leave free on their disk: on that of the node,
+// reserveDiskBesideVolumes returns how many bytes volumes leave free on their disk: on that of the node,
 // as much as it needs to take pods.
-func (c Config) volumesReserve(capacity int64) int64 {
-	if !onSameDisk(c.volumesPath(), c.DataDir) {
+func reserveDiskBesideVolumes(c Config, capacity int64) int64 {
+	if !isOnSameDisk(findVolumesDir(c), c.DataDir) {
 		return 0
 	}
-	return c.diskReserve(capacity)
+	return c.computeDiskReserve(capacity)
 }
 
 // runVolumes serves the machine's own volumes. Their directory is made only where it is the
 // peer's own.
 func (n *node) runVolumes(ctx context.Context) error {
 	if n.VolumesDir == "" {
-		if err := atomicfile.MkdirAll(n.volumesPath(), 0o700); err != nil {
+		if err := atomicfile.MkdirAll(findVolumesDir(n.Config), 0o700); err != nil {
 			return fmt.Errorf("make directory of volumes: %w", err)
 		}
 	}
@@ -96,7 +96,7 @@ func (n *node) runVolumes(ctx context.Context) error {
 
 // CountVolumes returns how many pods' volumes and snapshots of them are on the disk of the peer.
 func CountVolumes(c Config) (n int) {
-	for _, dir := range c.listVolumeDirs() {
+	for _, dir := range listVolumeDirs(c) {
 		n += localdisk.CountVolumes(dir)
 	}
 	return n
@@ -104,8 +104,8 @@ func CountVolumes(c Config) (n int) {
 
 // listVolumeDirs returns where the machine may have volumes: those of a peer that it was before
 // are in the usual place, whatever this one was told.
-func (c Config) listVolumeDirs() []string {
-	return slices.Compact([]string{filepath.Join(c.DataDir, datadir.VolumesDir), filepath.Clean(c.volumesPath())})
+func listVolumeDirs(c Config) []string {
+	return slices.Compact([]string{filepath.Join(c.DataDir, datadir.VolumesDir), filepath.Clean(findVolumesDir(c))})
 }
 
 // relieveDisk has volumes in their grace period give up their room. The node's status waits for

@@ -54,11 +54,11 @@ func TestVolumesAreNotLeftBehind(t *testing.T) {
 	if err := os.Mkdir(after.VolumesDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	makeVolume(t, before.volumesPath(), "pvc-1")
-	if err := after.checkMove(before); err == nil || !strings.Contains(err.Error(), "pods have volumes (1) in "+before.volumesPath()) || len(hint.Of(err)) == 0 {
+	makeVolume(t, findVolumesDir(before), "pvc-1")
+	if err := after.checkMove(before); err == nil || !strings.Contains(err.Error(), "pods have volumes (1) in "+findVolumesDir(before)) || len(hint.Of(err)) == 0 {
 		t.Errorf("got %v", err)
 	}
-	if err := os.Rename(filepath.Join(before.volumesPath(), "pvc-1"), filepath.Join(after.VolumesDir, "pvc-1")); err != nil {
+	if err := os.Rename(filepath.Join(findVolumesDir(before), "pvc-1"), filepath.Join(after.VolumesDir, "pvc-1")); err != nil {
 		t.Fatal(err)
 	}
 	if err := after.checkMove(before); err != nil {
@@ -95,7 +95,7 @@ func TestAResetDeletesVolumesWhereverTheyAreAndNothingElse(t *testing.T) {
 // A machine that joins again deletes its directory of volumes if that has none.
 func TestASnapshotWithoutItsVolumeIsDataToo(t *testing.T) {
 	c := Config{DataDir: t.TempDir()}
-	makeVolume(t, filepath.Join(c.volumesPath(), ".snapshots"), "snapshot-1")
+	makeVolume(t, filepath.Join(findVolumesDir(c), ".snapshots"), "snapshot-1")
 	if got := CountVolumes(c); got != 1 {
 		t.Errorf("got %d, want 1", got)
 	}
@@ -114,7 +114,7 @@ func TestAMachineThatJoinsAgainKeepsVolumesWhereverTheyAre(t *testing.T) {
 		}
 	}
 	cfg := Config{DataDir: filepath.Join(t.TempDir(), "peer")}
-	if err := os.MkdirAll(cfg.volumesPath(), 0o700); err != nil {
+	if err := os.MkdirAll(findVolumesDir(cfg), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if err := RemoveData(cfg, false); err != nil {
@@ -135,7 +135,7 @@ func TestDisksThatAnAdministratorHasMountedStay(t *testing.T) {
 	if err := EndContainers(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	if onSameDisk(store, c.DataDir) || !onSameDisk(pods, c.DataDir) {
+	if isOnSameDisk(store, c.DataDir) || !isOnSameDisk(pods, c.DataDir) {
 		t.Error("want the store's disk mounted, and the pod's volume not")
 	}
 	if err := RemoveData(c, true); err != nil {

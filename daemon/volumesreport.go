@@ -41,7 +41,7 @@ func writeOrphans(ctx context.Context, n *node) error {
 	if err != nil {
 		return err
 	}
-	return writeOwnCondition(ctx, n, describeOrphans(ids, n.volumesPath(), time.Now()))
+	return writeOwnCondition(ctx, n, describeOrphans(ids, findVolumesDir(n.Config), time.Now()))
 }
 
 func writeThinSpace(ctx context.Context, n *node) error {
@@ -49,7 +49,7 @@ func writeThinSpace(ctx context.Context, n *node) error {
 	if err != nil {
 		return err
 	}
-	return writeOwnCondition(ctx, n, describeThinSpace(space, n.volumesPath(), time.Now()))
+	return writeOwnCondition(ctx, n, describeThinSpace(space, findVolumesDir(n.Config), time.Now()))
 }
 
 // describeThinSpace returns the condition of a Node whose thin volumes in dir have this room. Its figure
@@ -108,7 +108,7 @@ func describeOrphans(ids []string, dir string, now time.Time) corev1.NodeConditi
 func DescribeVolumes(ctx context.Context, c Config) string {
 	var parts []string
 	var claims map[string]string
-	for _, dir := range c.listVolumeDirs() {
+	for _, dir := range listVolumeDirs(c) {
 		names, snapshots, err := localdisk.ListVolumes(dir)
 		if err != nil {
 			names = []string{"all"}
