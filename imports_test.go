@@ -61,7 +61,7 @@ var layers = [][]string{
 	{"internal/host/agentdirs", "internal/host/preflight", "internal/host/launch", "internal/mesh/roster"},
 	{"internal/host/teardown", "internal/mesh/fence", "internal/mesh/keys", "internal/mesh/trial", "internal/mesh/apinames", "internal/mesh/leave"},
 	{"internal/mesh/join", "internal/mesh/workers", "internal/mesh/report", "internal/mesh/snapshot"},
-	{"internal/mesh/recovery", "internal/mesh/witness"},
+	{"internal/mesh/recovery", "internal/mesh/witness", "internal/host/config"},
 }
 
 // findLayer returns the row of layers that has the package, -1 if none has.

@@ -6,17 +6,6 @@ import (
 	"skein.dev/skein/network"
 )
 
-// selectControllers returns the controllers that run while this peer has their role. In a cloud our own
-// load balancers run only if they are named: a Service that the cloud is to keep inside would be open
-// at the machines' public addresses until the cloud has answered.
-func selectControllers(c Config) (controllers.Selection, error) {
-	s, err := controllers.Select(c.Controllers)
-	if err == nil && c.Cloud.Name != "" {
-		s.DisableUnlessNamed(controllers.LoadBalancers)
-	}
-	return s, err
-}
-
 // makeCloud makes the controllers of a cloud provider that is not external.
 func (p *peer) makeCloud(selection controllers.Selection) (err error) {
 	if !p.Cloud.RunsHere() {

@@ -12,6 +12,7 @@ import (
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/internal/mesh/snapshot"
@@ -27,7 +28,7 @@ func Create(ctx context.Context, c Config, now time.Time) (err error) {
 	if err := datadir.CheckNoStore(c.DataDir); err != nil {
 		return err
 	}
-	if err := checkVIP(c); err != nil {
+	if err := config.CheckVIP(c); err != nil {
 		return err
 	}
 	if err := errors.Join(Check(ctx, c), ProbeEngine(ctx, c)); err != nil {
@@ -48,7 +49,7 @@ func Create(ctx context.Context, c Config, now time.Time) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := describeMachine(c).Keys().Create(keyring); err != nil {
+	if err := config.DescribeMachine(c).Keys().Create(keyring); err != nil {
 		return err
 	}
 	return writeFirstPeer(c, keyring, datadir.NewServerID(), now)
@@ -59,7 +60,7 @@ func Create(ctx context.Context, c Config, now time.Time) (err error) {
 func writeFirstPeer(c Config, keyring *identity.Keyring, id member.ServerID, now time.Time) error {
 	r := &datadir.Record{
 		Name: member.Name(c.Name), ServerID: id, First: true,
-		Settings: extractSettings(c), SANs: c.TLSSANs,
+		Settings: config.ExtractSettings(c), SANs: c.TLSSANs,
 	}
 	if !c.APIOnly() {
 		var err error
@@ -67,14 +68,14 @@ func writeFirstPeer(c Config, keyring *identity.Keyring, id member.ServerID, now
 			return err
 		}
 	}
-	certs, _, err := describeMachine(c).Keys().Ensure(keyring, r.DescribeMachine(c.Addresses), now)
+	certs, _, err := config.DescribeMachine(c).Keys().Ensure(keyring, r.DescribeMachine(c.Addresses), now)
 	if err != nil {
 		return err
 	}
-	if err := datadir.WriteKubeconfig(describeMachine(c), keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin]); err != nil {
+	if err := datadir.WriteKubeconfig(config.DescribeMachine(c), keyring.CAPEM(identity.Serving), "admin", certs[identity.UseAdmin]); err != nil {
 		return err
 	}
-	return r.CreateFiles(describeMachine(c), c.Save)
+	return r.CreateFiles(config.DescribeMachine(c), c.Save)
 }
 
 // CreateFrom makes the data directory of the first peer of a cluster that goes on with the
@@ -98,8 +99,8 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 	if err != nil {
 		return err
 	}
-	adoptSettings(&c, s)
-	if err := checkVIP(c); err != nil {
+	config.AdoptSettings(&c, s)
+	if err := config.CheckVIP(c); err != nil {
 		return err
 	}
 	if err := Check(ctx, c); err != nil {
@@ -124,11 +125,11 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 		return err
 	}
 	keyring.Cluster = keyring.Cluster.Restored()
-	if err := describeMachine(c).Keys().Create(keyring); err != nil {
+	if err := config.DescribeMachine(c).Keys().Create(keyring); err != nil {
 		return err
 	}
 	id := datadir.NewServerID()
-	if err := snapshot.RestoreStore(describeMachine(c), id, keyring.Cluster.Incarnation, state); err != nil {
+	if err := snapshot.RestoreStore(config.DescribeMachine(c), id, keyring.Cluster.Incarnation, state); err != nil {
 		return err
 	}
 	// Only now: a damaged backup must not cost the kubeconfig that was there.

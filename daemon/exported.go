@@ -4,17 +4,15 @@ import (
 	"context"
 	"io"
 	"log/slog"
-	"slices"
 	"time"
 
-	"github.com/spf13/pflag"
 	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/backup/undo"
-	"skein.dev/skein/controllers"
 	"skein.dev/skein/internal/backupfile"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/flagfile"
 	"skein.dev/skein/internal/host/ingressproc"
@@ -81,16 +79,10 @@ func ReadFarewell(dataDir string) (*Farewell, error) { return datadir.ReadFarewe
 func CheckMember(dataDir string, name member.Name) error { return datadir.CheckMember(dataDir, name) }
 
 // Check returns why this machine cannot run the peer now, each reason with its remedy. It changes nothing.
-func Check(ctx context.Context, c Config) error { return preflight.Check(ctx, forPreflight(c)) }
-
-// Advise says what will trouble the peer, though it can run.
-func Advise(ctx context.Context, c Config) []string {
-	selection, _ := controllers.Select(c.Controllers) // Complete has checked it
-	return slices.Concat(preflight.Advise(ctx, forPreflight(c)), c.adviseKubeletConfig(ctx), adviseFiles(ctx, c), selection.Notes())
-}
+func Check(ctx context.Context, c Config) error { return preflight.Check(ctx, config.ForPreflight(c)) }
 
 // AdviseDisk returns a warning if the disk of the store takes too long to sync a write.
-func AdviseDisk(c Config) []string { return preflight.AdviseDisk(forPreflight(c)) }
+func AdviseDisk(c Config) []string { return preflight.AdviseDisk(config.ForPreflight(c)) }
 
 // CheckTunnel fails if there is no such --overlay, or the kernel lacks its tunnel.
 func CheckTunnel(overlay string) error { return preflight.CheckTunnel(overlay) }
@@ -98,29 +90,29 @@ func CheckTunnel(overlay string) error { return preflight.CheckTunnel(overlay) }
 // StopPods stops the peer's containers with their preStop hooks and grace periods; say reports the progress.
 // [EndContainers] must follow.
 func StopPods(ctx context.Context, c Config, say func(string)) error {
-	return teardown.StopPods(ctx, forTeardown(c), say)
+	return teardown.StopPods(ctx, config.ForTeardown(c), say)
 }
 
 // EndContainers kills all processes of the peer, and unmounts what they had mounted. The guard and all that it
 // started must have stopped.
 func EndContainers(ctx context.Context, c Config) error {
-	return teardown.EndContainers(ctx, forTeardown(c))
+	return teardown.EndContainers(ctx, config.ForTeardown(c))
 }
 
 // RemoveState removes the kubeconfig of a peer that has ended, and its files in the state directory.
-func RemoveState(c Config) error { return teardown.RemoveState(forTeardown(c)) }
+func RemoveState(c Config) error { return teardown.RemoveState(config.ForTeardown(c)) }
 
 // RemoveData removes the files of a peer that has ended from its data directory, the pods' volumes only on request.
 // A call that was cut off can be repeated.
 func RemoveData(c Config, withVolumes bool) error {
-	return teardown.RemoveData(forTeardown(c), withVolumes)
+	return teardown.RemoveData(config.ForTeardown(c), withVolumes)
 }
 
 // RemoveDataUnasked is [RemoveData] for a peer that makes way for a new one: volumes and the operator's files stay.
-func RemoveDataUnasked(c Config) error { return teardown.RemoveDataUnasked(forTeardown(c)) }
+func RemoveDataUnasked(c Config) error { return teardown.RemoveDataUnasked(config.ForTeardown(c)) }
 
 // DescribeRemains says what [RemoveData] has left because it is not the peer's, "" if nothing.
-func DescribeRemains(c Config) string { return teardown.DescribeRemains(forTeardown(c)) }
+func DescribeRemains(c Config) string { return teardown.DescribeRemains(config.ForTeardown(c)) }
 
 // RemoveTree removes path and all below it. A mount point stays, and is empty then.
 func RemoveTree(path string) error { return teardown.RemoveTree(path) }
@@ -129,7 +121,7 @@ func RemoveTree(path string) error { return teardown.RemoveTree(path) }
 type Found = teardown.Found
 
 // NoteFound looks at the places of the peer. It must be called before the peer is made.
-func NoteFound(c Config) (*Found, error) { return teardown.NoteFound(forTeardown(c)) }
+func NoteFound(c Config) (*Found, error) { return teardown.NoteFound(config.ForTeardown(c)) }
 
 // Invitation names a peer of the mesh to join, and the join token.
 type Invitation = join.Invitation
@@ -137,7 +129,7 @@ type Invitation = join.Invitation
 // Join makes the data directory of a peer that joins a mesh, and starts nothing. c must be complete; its
 // cluster-wide settings are replaced by the mesh's. A call that has failed can be repeated with the same token.
 func Join(ctx context.Context, c Config, in Invitation, now time.Time) error {
-	return join.Join(ctx, forJoin(c), in, now)
+	return join.Join(ctx, config.ForJoin(c), in, now)
 }
 
 // ClassChange makes a worker a full peer, or a full peer a worker, while its containers run. The caller stops
@@ -147,9 +139,9 @@ type ClassChange = join.ClassChange
 // BeginClassChange finds out whether the peer can become a worker, or a full peer, with this token.
 // Nothing has been changed when it fails.
 func BeginClassChange(ctx context.Context, c Config, token string, worker bool, say func(string)) (*ClassChange, error) {
-	return join.BeginClassChange(ctx, join.ClassRequest{Machine: describeMachine(c), Token: token, Worker: worker, Say: say, Load: func() (join.Applicant, error) {
+	return join.BeginClassChange(ctx, join.ClassRequest{Machine: config.DescribeMachine(c), Token: token, Worker: worker, Say: say, Load: func() (join.Applicant, error) {
 		now, err := LoadConfig(c.DataDir)
-		return forJoin(now), err
+		return config.ForJoin(now), err
 	}})
 }
 
@@ -158,7 +150,7 @@ type Surroundings leave.Surroundings
 
 // LookAround asks the peer that c describes and all others.
 func LookAround(ctx context.Context, c Config) (*Surroundings, error) {
-	s, err := leave.LookAround(ctx, describeMachine(c))
+	s, err := leave.LookAround(ctx, config.DescribeMachine(c))
 	return (*Surroundings)(s), err
 }
 
@@ -174,13 +166,13 @@ func (s *Surroundings) CanLeave() error { return (*leave.Surroundings)(s).CanLea
 // Leave takes the peer out of the mesh; say is told each step. Unless force is set a PodDisruptionBudget may hold it
 // up until ctx ends. The caller stops the peer afterwards. Of one that did not run the containers must have ended before.
 func (s *Surroundings) Leave(ctx context.Context, c Config, force bool, say func(string)) error {
-	if !isWorker(c) {
-		return (*leave.Surroundings)(s).Leave(ctx, describeMachine(c), force, say)
+	if !config.IsWorker(c) {
+		return (*leave.Surroundings)(s).Leave(ctx, config.DescribeMachine(c), force, say)
 	}
 	if err := s.CanLeave(); err != nil {
 		return err
 	}
-	return workers.Leave(ctx, describeMachine(c), force, say)
+	return workers.Leave(ctx, config.DescribeMachine(c), force, say)
 }
 
 // Remove takes a peer out of the mesh that cannot leave by itself, through the peer that cfg leads to.
@@ -198,18 +190,18 @@ func PlanRecovery(m *status.Mesh, here string) (*Recovery, error) { return recov
 // FindRecovery asks all peers whether the mesh may go on from the one that c describes. With wait set, it gives
 // another peer that may be recovering the mesh the time to show that.
 func FindRecovery(ctx context.Context, c Config, wait bool, say func(string)) (*Recovery, error) {
-	return recovery.Find(ctx, describeMachine(c), wait, say)
+	return recovery.Find(ctx, config.DescribeMachine(c), wait, say)
 }
 
 // RequestRecovery has the next start of the peer, which must not run, make it the only voter of a new incarnation of its mesh.
-func RequestRecovery(c Config) error { return recovery.Request(describeMachine(c)) }
+func RequestRecovery(c Config) error { return recovery.Request(config.DescribeMachine(c)) }
 
 // Sibling is the other of two clusters that recoveries have made of one. Its method Join moves this machine's peer there.
 type Sibling = recovery.Sibling
 
 // FindSibling returns the cluster of the named peer, if that is a sibling and would take this one. It changes nothing.
 func FindSibling(ctx context.Context, c Config, name string) (*Sibling, error) {
-	return recovery.FindSibling(ctx, describeMachine(c), name)
+	return recovery.FindSibling(ctx, config.DescribeMachine(c), name)
 }
 
 // WitnessConfig configures a witness.
@@ -257,10 +249,6 @@ const PastRevisionPath = undo.PastRevisionPath
 
 // FlagGroup is the annotation of a flag that holds the title under which help lists it.
 const FlagGroup = flagfile.Group
-
-// LoadFile sets the flags that the file names and the command line did not. Its error joins one for
-// each key that is unknown or has a wrong value.
-func LoadFile(path string, fs *pflag.FlagSet) error { return flagfile.Load(path, fs, FixedFlags()) }
 
 // Launch has the guard's program and configuration, by which a peer is started.
 type Launch = launch.Launch

@@ -16,6 +16,7 @@ import (
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/firewall"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/host/preflight"
@@ -41,7 +42,7 @@ func newHostFirewall(n *node) *hostFirewall {
 	listens := n.datapath.Proxy == network.ProxyUserspace
 	f.Keeper = firewall.New(firewall.Config{
 		Addresses: n.Addresses, Pods: n.ClusterCIDRs, Services: n.ServiceCIDRs, DNS: n.record.Settings.DNSAddresses(), DNSClients: n.DNSClients,
-		Ports: listReserved(n.Config).Ports, Cluster: f.describeCluster, Untranslated: listens || n.ProxyMode == network.ProxyIPVS, Listens: listens,
+		Ports: config.ListReserved(n.Config).Ports, Cluster: f.describeCluster, Untranslated: listens || n.ProxyMode == network.ProxyIPVS, Listens: listens,
 		Disabled: !n.ManageFirewall, Log: n.log.With("component", "firewall"),
 		Report: func(s firewall.Status) {
 			f.status.Store(&s)
@@ -112,7 +113,7 @@ func (f *hostFirewall) writeCondition(ctx context.Context) error {
 	}
 	s, now := *f.status.Load(), metav1.NewTime(time.Now())
 	want := corev1.NodeCondition{
-		Type: status.HostFirewall, Status: corev1.ConditionTrue, Reason: "Managed", Message: preflight.AdviseFirewall(forPreflight(n.Config), s.Firewall),
+		Type: status.HostFirewall, Status: corev1.ConditionTrue, Reason: "Managed", Message: preflight.AdviseFirewall(config.ForPreflight(n.Config), s.Firewall),
 		LastHeartbeatTime: now, LastTransitionTime: now,
 	}
 	switch {

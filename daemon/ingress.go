@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 
 	"gopkg.in/natefinch/lumberjack.v2"
@@ -52,14 +51,6 @@ func (p *peer) makeIngress(ctx context.Context) error {
 	}
 	p.ingress, err = ingress.New(c)
 	return err
-}
-
-// checkAccessLog refuses what is no plain file: rotation would rename it, /dev/stdout too.
-func checkAccessLog(path string) error {
-	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
-		return fmt.Errorf("access-log %s: must be a plain file, which can be rotated", path)
-	}
-	return nil
 }
 
 // isInside reports whether an address is a pod's, a Service's, a machine's or the API's. Of this machine it

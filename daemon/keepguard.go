@@ -11,6 +11,7 @@ import (
 
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/datadir"
 )
 
@@ -20,19 +21,19 @@ const guardCheck = 30 * time.Second
 // keepGuard starts the guard again if it was killed. The new one adopts this daemon and
 // containerd. Without a guard nobody would start them after a crash.
 func (n *node) keepGuard(ctx context.Context) error {
-	config := filepath.Join(n.StateDir, datadir.GuardFile)
-	if _, err := os.Stat(config); errors.Is(err, fs.ErrNotExist) {
+	file := filepath.Join(n.StateDir, datadir.GuardFile)
+	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
 		<-ctx.Done() // this daemon was started without one
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("look for the guard's configuration: %w", err)
 	}
-	e, err := newEngine(n.Config, "", nil)
+	e, err := config.NewEngine(n.Config, "", nil)
 	if err != nil {
 		return err
 	}
 	return guard.Keep(ctx, n.StateDir, guardCheck, func() error {
-		cmd, err := guard.Start(filepath.Join(e.ProgramsDir(), programs.Guard), config, filepath.Join(n.DataDir, datadir.GuardLog))
+		cmd, err := guard.Start(filepath.Join(e.ProgramsDir(), programs.Guard), file, filepath.Join(n.DataDir, datadir.GuardLog))
 		if err != nil {
 			return err
 		}

@@ -20,16 +20,10 @@ import (
 	"skein.dev/skein/api/role"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/kubelet/server"
 	"skein.dev/skein/proxy"
-)
-
-// Upstream's ports of the components that work on one peer at a time. Each peer that may
-// hold the role answers there, as upstream's instances do that do not lead.
-const (
-	controllersPort = 10257
-	schedulerPort   = 10259
 )
 
 // metricsServices returns by which Services monitoring finds the metrics of components
@@ -41,8 +35,8 @@ func (p *peer) metricsServices() []apiserver.MetricsService {
 		}
 	}
 	return []apiserver.MetricsService{
-		{Component: "kube-controller-manager", PortName: "https-metrics", Port: controllersPort, Machines: on(role.Controllers)},
-		{Component: "kube-scheduler", PortName: "https-metrics", Port: schedulerPort, Machines: on(role.Scheduler)},
+		{Component: "kube-controller-manager", PortName: "https-metrics", Port: config.ControllersPort, Machines: on(role.Controllers)},
+		{Component: "kube-scheduler", PortName: "https-metrics", Port: config.SchedulerPort, Machines: on(role.Scheduler)},
 		{Component: "kube-proxy", PortName: "metrics", Port: proxy.MetricsPort, Machines: func() []netip.Addr { return p.membership.NodeAddresses() }},
 	}
 }
@@ -53,10 +47,10 @@ func (p *peer) serveRoleMetrics(ctx context.Context) error {
 	var all sync.WaitGroup
 	defer all.Wait()
 	if p.sched != nil {
-		all.Go(func() { p.serveComponent(ctx, schedulerPort, p.schedMetrics.Handler(p.sched.Metrics())) })
+		all.Go(func() { p.serveComponent(ctx, config.SchedulerPort, p.schedMetrics.Handler(p.sched.Metrics())) })
 	}
 	if p.control != nil {
-		all.Go(func() { p.serveComponent(ctx, controllersPort, p.controlMetrics.Handler(p.control.Metrics())) })
+		all.Go(func() { p.serveComponent(ctx, config.ControllersPort, p.controlMetrics.Handler(p.control.Metrics())) })
 	}
 	<-ctx.Done()
 	return nil

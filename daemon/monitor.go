@@ -20,6 +20,7 @@ import (
 
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/custommetrics"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/monitor"
 	"skein.dev/skein/monitor/operator"
 	"skein.dev/skein/monitor/query"
@@ -100,10 +101,10 @@ func (p *peer) makeMonitor(ctx context.Context) error {
 		Parts: monitor.Parts{API: p.api.Gatherer(), APIPort: p.Port, Ingress: p.ingressMetrics},
 	}
 	if p.sched != nil {
-		c.Parts.Scheduler = monitor.Served{Handler: p.schedMetrics.Handler(p.sched.Metrics()), Port: schedulerPort}
+		c.Parts.Scheduler = monitor.Served{Handler: p.schedMetrics.Handler(p.sched.Metrics()), Port: config.SchedulerPort}
 	}
 	if p.control != nil {
-		c.Parts.Controllers = monitor.Served{Handler: p.controlMetrics.Handler(p.control.Metrics()), Port: controllersPort}
+		c.Parts.Controllers = monitor.Served{Handler: p.controlMetrics.Handler(p.control.Metrics()), Port: config.ControllersPort}
 	}
 	return p.makeRecorder(ctx, p.newKits(), c)
 }

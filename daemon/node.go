@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -30,6 +29,7 @@ import (
 	"skein.dev/skein/ingress"
 	"skein.dev/skein/internal/host/agentdirs"
 	"skein.dev/skein/internal/host/cloudinit"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/internal/host/ingressproc"
@@ -38,6 +38,7 @@ import (
 	"skein.dev/skein/internal/mesh/fence"
 	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/kubelet"
+	"skein.dev/skein/kubelet/credentials"
 	"skein.dev/skein/link"
 	"skein.dev/skein/localdisk"
 	"skein.dev/skein/monitor"
@@ -46,7 +47,6 @@ import (
 	"skein.dev/skein/network/userspace"
 	"skein.dev/skein/policy"
 	"skein.dev/skein/proxy"
-	"skein.dev/skein/proxy/render"
 )
 
 // node makes a machine a node of the cluster: container engine, pod network, service
@@ -115,7 +115,7 @@ func (n *node) eventSource(part string) corev1.EventSource {
 }
 
 func (n *node) makeEngine() (err error) {
-	n.engine, err = newEngine(n.Config, "", n.log.With("component", "engine"))
+	n.engine, err = config.NewEngine(n.Config, "", n.log.With("component", "engine"))
 	return err
 }
 
@@ -142,7 +142,7 @@ func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
 		return err
 	}
 	if n.proxy, err = proxy.New(proxy.Config{
-		Kit: kit, Backend: backend, Mode: string(n.datapath.Proxy), View: n.view, Own: dnsAddrs, Reserved: listReserved(n.Config), Ports: &n.hostPorts, Listeners: n.listForeignListeners,
+		Kit: kit, Backend: backend, Mode: string(n.datapath.Proxy), View: n.view, Own: dnsAddrs, Reserved: config.ListReserved(n.Config), Ports: &n.hostPorts, Listeners: n.listForeignListeners,
 		LinkedRanges: func() ([]netip.Prefix, <-chan struct{}) { return n.router.WatchRanges() }, // a worker makes its router later
 		Listen:       n.listenForStrangers, Metrics: func(ctx context.Context) (net.Listener, error) { return n.listenForStrangers(ctx, proxy.MetricsPort) },
 	}); err != nil {
@@ -192,8 +192,8 @@ func (n *node) makeVolumes(ctx context.Context, kits *kits) error {
 		return fmt.Errorf("make client for snapshots: %w", err)
 	}
 	n.volumes, err = localdisk.New(localdisk.Config{
-		NodeID: string(n.record.Name), Dir: findVolumesDir(n.Config), VolumeGroup: n.VolumeGroup, KubeletDir: n.agentDirs.kubelet,
-		KeepFree: func(capacity int64) int64 { return reserveDiskBesideVolumes(n.Config, capacity) }, Version: n.version, Log: kit.Log,
+		NodeID: string(n.record.Name), Dir: config.FindVolumesDir(n.Config), VolumeGroup: n.VolumeGroup, KubeletDir: n.agentDirs.kubelet,
+		KeepFree: func(capacity int64) int64 { return config.ReserveDiskBesideVolumes(n.Config, capacity) }, Version: n.version, Log: kit.Log,
 	})
 	if err != nil {
 		return err
@@ -202,39 +202,18 @@ func (n *node) makeVolumes(ctx context.Context, kits *kits) error {
 	return err
 }
 
-// listReserved returns the addresses and ports that Services and host ports cannot have,
-// because peers use them. All peers are assumed to use the same ports.
-func listReserved(c Config) render.Reserved {
-	return render.Reserved{
-		Ranges: slices.Concat(c.ClusterCIDRs, c.ServiceCIDRs),
-		Ports: []lb.Port{
-			{Protocol: lb.TCP, Number: uint16(c.Port)},
-			{Protocol: lb.UDP, Number: uint16(c.Port)},
-			{Protocol: lb.TCP, Number: uint16(c.GuardPort)},
-			{Protocol: lb.TCP, Number: uint16(c.NodePort)},
-			{Protocol: lb.TCP, Number: proxy.HealthPort},
-			{Protocol: lb.TCP, Number: proxy.MetricsPort},
-			{Protocol: lb.TCP, Number: schedulerPort},
-			{Protocol: lb.TCP, Number: controllersPort},
-			{Protocol: lb.TCP, Number: apiserver.DNSMetricsPort},
-			{Protocol: lb.UDP, Number: network.VXLANPort},
-		},
-		FirstNodePort: uint16(parseNodePorts(c).First), LastNodePort: uint16(parseNodePorts(c).Last),
-	}
-}
-
 func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
 	kit, err := kits.makeKit(ctx, n.eventSource("kubelet"), "system:node:"+string(n.record.Name))
 	if err != nil {
 		return err
 	}
-	given, err := loadKubeletSettings(ctx, n.Config, n.log)
+	given, err := config.LoadKubeletSettings(ctx, n.Config, n.log)
 	if err != nil {
 		return err
 	}
 	n.fencing = n.makePodFencing(kit)
 	c := kubelet.Config{
-		AllowStart: n.fencing.AllowStart, NotReady: n.podProbe.NotReady, Settings: given, PrepareStaticPod: newStaticPodPreparer(ctx), CredentialProviders: n.loadCredentialProviders(ctx),
+		AllowStart: n.fencing.AllowStart, NotReady: n.podProbe.NotReady, Settings: given, PrepareStaticPod: config.NewStaticPodPreparer(ctx), CredentialProviders: n.loadCredentialProviders(ctx),
 		Kit: kit, NodeIPs: n.listNodeAddresses(), CRIEndpoint: n.engine.Endpoint(),
 		RootDir: n.agentDirs.kubelet, LogDir: n.agentDirs.logs, LogLinksDir: n.agentDirs.links, KeepLogs: n.keepLogs,
 		VitalCgroups: []string{n.CgroupParent + "/daemon", n.CgroupParent + "/guard", n.CgroupParent + "/watchdog"},
@@ -284,7 +263,7 @@ func (n *node) nodeParts() []Part {
 		{Name: "pod-probe", Run: n.podProbe.Run, Restart: true}, // after all that it asks, and it stops before them
 	}
 	parts = append(parts, Part{Name: "files", Restart: true, Run: func(ctx context.Context) error { // on the Node: files that are not used
-		return watchFiles(ctx, n.Config, n.logs.forwardHealth, n.troubles.reporterFor(unusedFiles))
+		return config.WatchFiles(ctx, n.Config, n.logs.forwardHealth, n.troubles.reporterFor(unusedFiles))
 	}})
 	if n.engine.Embedded() {
 		parts = append(parts, Part{Name: "handlers", Run: n.followDropIns, Restart: true}) // of RuntimeClasses
@@ -355,7 +334,7 @@ func (n *node) listSeedAddresses() []netip.Addr { return hostaddr.OfPeers(n.own.
 
 // followAddresses ends the daemon when the machine has moved. Addresses that a flag has set only change with it.
 func (n *node) followAddresses(ctx context.Context) error {
-	if !describeMachine(n.Config).FoundAddresses {
+	if !config.DescribeMachine(n.Config).FoundAddresses {
 		<-ctx.Done()
 		return nil
 	}
@@ -389,4 +368,14 @@ func (n *node) listNodeAddresses() []netip.Addr {
 		return []netip.Addr{network.AddressBehindNAT(n.record.PodCIDRs)}
 	}
 	return n.Addresses
+}
+
+// loadCredentialProviders returns the plugins for the kubelet of a daemon that starts.
+// Without them only some pulls fail.
+func (n *node) loadCredentialProviders(ctx context.Context) []credentials.Plugin {
+	plugins, err := credentials.ReadPlugins(n.CredentialConfig, n.CredentialBinDir)
+	if err != nil {
+		n.log.ErrorContext(ctx, "no credential provider is asked for logins to registries", "err", err)
+	}
+	return plugins
 }

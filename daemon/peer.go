@@ -27,6 +27,7 @@ import (
 	"skein.dev/skein/gossip"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/hostaddr"
 	"skein.dev/skein/internal/host/parts"
@@ -189,7 +190,7 @@ func (p *peer) openStore(context.Context) error {
 	}
 	p.store, err = raftstore.Open(raftstore.Config{
 		Dir: filepath.Join(p.DataDir, datadir.RaftDir), ServerID: p.record.ServerID, Name: p.record.Name,
-		Address: describeMachine(p.Config).Address(), Bootstrap: p.record.First, Declines: listDeclinedRoles(p.Config),
+		Address: config.DescribeMachine(p.Config).Address(), Bootstrap: p.record.First, Declines: config.DescribeMachine(p.Config).Declines,
 		Raft:    witness.ThroughTunnels(l.raftNetwork(p.port, link.Raft), p.tunnels, link.Raft),
 		PeerRPC: witness.ThroughTunnels(l.raftNetwork(p.port, link.Peer), p.tunnels, link.Peer), WitnessKeys: p.keyring.ListWitnessKeys,
 		Log: p.log.With("component", "store"), OnTrial: func() bool { return !p.programKept.Load() },
@@ -239,19 +240,19 @@ func (p *peer) makeAPI(context.Context) error {
 		ClientCA: p.keyring.Trusted(identity.Clients), IsRevoked: p.gate.IsRevoked, UntilRevoked: p.gate.UntilRevoked,
 		ServiceAccountKey: p.keyring.Load().ServiceAccount,
 		FrontProxy: apiserver.FrontProxy{
-			CertFile: describeMachine(p.Config).Keys().Path(identity.UseFrontProxy), KeyFile: describeMachine(p.Config).Keys().Path(identity.UseFrontProxy),
+			CertFile: config.DescribeMachine(p.Config).Keys().Path(identity.UseFrontProxy), KeyFile: config.DescribeMachine(p.Config).Keys().Path(identity.UseFrontProxy),
 			CA: p.keyring.Trusted(identity.FrontProxy),
 		},
 		AuthenticationFile: p.AuthenticationConfig, AuthorizationFile: p.AuthorizationConfig,
 		TokenWebhook: apiserver.TokenWebhook{File: p.TokenWebhookConfig, Version: p.TokenWebhookVersion},
-		Sealing:      keys.SealingKeys(p.keyring.Load()), ServiceCIDRs: p.ServiceCIDRs, PodCIDRs: p.ClusterCIDRs, NodePorts: parseNodePorts(p.Config),
+		Sealing:      keys.SealingKeys(p.keyring.Load()), ServiceCIDRs: p.ServiceCIDRs, PodCIDRs: p.ClusterCIDRs, NodePorts: config.ParseNodePorts(p.Config),
 		Kubelet: apiserver.Kubelet{
 			TLS: asClient(p.certs, identity.UseKubeletClient), CA: p.keyring.Trusted(identity.Serving), Port: int32(p.NodePort),
 		},
 		Handlers:      append(promQL, p.listHandlers()...),
 		SealedKeys:    []string{backup.ScheduleKey, clusterset.RecordKey},
 		QueryMetrics:  queryMetrics,
-		EnablePlugins: p.API.EnablePlugins, DisablePlugins: p.API.DisablePlugins, CheckSchedulerConfig: checkSchedulerConfig,
+		EnablePlugins: p.API.EnablePlugins, DisablePlugins: p.API.DisablePlugins, CheckSchedulerConfig: config.CheckSchedulerConfig,
 		AdmissionFile: p.API.AdmissionFile, EncryptionFile: p.API.EncryptionFile, Audit: p.API.Audit, AuditCopy: p.openAuditCopy(),
 		MaxReads: p.API.MaxReads, MaxWrites: p.API.MaxWrites, RequestTimeout: p.API.RequestTimeout,
 		ShutdownDelay: p.API.ShutdownDelay, GoawayChance: p.API.GoawayChance, HSTS: p.API.HSTS, Profiling: p.API.Profiling,

@@ -11,6 +11,7 @@ import (
 
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/datadir"
 )
 
@@ -64,7 +65,7 @@ func TestADataDirectoryThatWasOpenToAllIsMadePrivate(t *testing.T) {
 	open()
 	keyring, err := identity.NewKeyring(time.Now())
 	if err == nil {
-		err = describeMachine(c).Keys().Create(keyring) // an earlier call was killed
+		err = config.DescribeMachine(c).Keys().Create(keyring) // an earlier call was killed
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	"skein.dev/skein/engine/programs"
 	"skein.dev/skein/guard"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/mesh/trial"
 	"skein.dev/skein/link"
@@ -93,7 +94,7 @@ func (n *node) renewPrograms(ctx context.Context, pid int, upgraded bool) error 
 		if !upgraded {
 			return nil
 		}
-		e, err := newEngine(n.Config, "", nil)
+		e, err := config.NewEngine(n.Config, "", nil)
 		if err != nil {
 			return err
 		}

@@ -21,6 +21,7 @@ import (
 	"skein.dev/skein/gossip"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/backupfile"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/mesh/apinames"
 	"skein.dev/skein/internal/mesh/fence"
 	"skein.dev/skein/internal/mesh/join"
@@ -55,7 +56,7 @@ func (p *peer) makeRoster(context.Context) error {
 // makeProtocols makes this peer's side of the mesh's own protocols. The roster and the node must be there.
 func (p *peer) makeProtocols(context.Context) error {
 	records, apiLog, joinLog := p.membership, p.log.With("component", "apiserver"), p.log.With("component", "join")
-	p.tokens = &join.Tokens{Keyring: p.keyring, Store: p.store, Address: describeMachine(p.Config).Address(), Port: p.Port}
+	p.tokens = &join.Tokens{Keyring: p.keyring, Store: p.store, Address: config.DescribeMachine(p.Config).Address(), Port: p.Port}
 	p.admitter = join.NewServer(join.Config{
 		Self: p.record.Name, Keyring: p.keyring, Settings: p.record.Settings, Store: p.store, Tokens: p.tokens,
 		UsedLevel: func() uint32 { return p.store.Status().FeatureLevel }, Client: p.client, Peers: p.peers, View: p.pool, Log: joinLog,

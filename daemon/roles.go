@@ -10,6 +10,7 @@ import (
 	"skein.dev/skein/controllers"
 	"skein.dev/skein/controllers/csr"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/mesh/fence"
 	"skein.dev/skein/internal/mesh/keys"
@@ -20,7 +21,7 @@ import (
 // makeRoles makes scheduler and controllers. They run on the peer that holds the role;
 // a peer that declines a role never does, and makes nothing for it.
 func (p *peer) makeRoles(ctx context.Context) error {
-	declines := listDeclinedRoles(p.Config)
+	declines := config.DescribeMachine(p.Config).Declines
 	if !slices.Contains(declines, role.Scheduler) {
 		if err := p.makeScheduler(ctx); err != nil {
 			return err
@@ -47,7 +48,7 @@ func (p *peer) makeScheduler(ctx context.Context) error {
 
 // makeControllers makes the controllers that the flags select, each as a user of its own.
 func (p *peer) makeControllers(ctx context.Context) error {
-	selection, err := selectControllers(p.Config)
+	selection, err := config.SelectControllers(p.Config)
 	if err != nil {
 		return err
 	}

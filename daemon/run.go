@@ -13,6 +13,7 @@ import (
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/cgroups"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
 	"skein.dev/skein/internal/host/teardown"
@@ -55,7 +56,7 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 	if err := describeOwnNetwork(r.Settings).ExtendOwnEnv(); err != nil {
 		return err
 	}
-	if describeMachine(c).FoundAddresses {
+	if config.DescribeMachine(c).FoundAddresses {
 		if c.Addresses, err = r.ChooseAddresses(c.DataDir); err != nil {
 			return err
 		}
@@ -63,17 +64,17 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 	if r.Worker {
 		return runWorker(ctx, c, r, version, log)
 	}
-	if err := recovery.FinishSiblingJoin(describeMachine(c), r); err != nil {
+	if err := recovery.FinishSiblingJoin(config.DescribeMachine(c), r); err != nil {
 		return err
 	}
-	keyring, err := describeMachine(c).Keys().Load()
+	keyring, err := config.DescribeMachine(c).Keys().Load()
 	if err != nil {
 		return parts.Fatal(err)
 	}
-	if err := recovery.CarryOut(describeMachine(c), r, keyring); err != nil {
+	if err := recovery.CarryOut(config.DescribeMachine(c), r, keyring); err != nil {
 		return err
 	}
-	adoptSettings(&c, r.Settings)
+	config.AdoptSettings(&c, r.Settings)
 	p := newFullPeer(c, r, keyring, version, log)
 	if err := p.writeIncarnation(keyring.Cluster.Incarnation); err != nil {
 		return err
@@ -95,11 +96,11 @@ func Run(ctx context.Context, dataDir, version string, w io.Writer) error {
 // newFullPeer returns a peer with what it needs before there is a store.
 func newFullPeer(c Config, r *datadir.Record, keyring *identity.Keyring, version string, log *slog.Logger) *peer {
 	own, live := datadir.NewOwn(c.DataDir, r), keys.NewKeyring(keyring)
-	certs := keys.NewCertificates(keys.Config{Machine: describeMachine(c), Own: own, Keyring: live, Links: &link.Links{}, Log: log.With("component", "certificates")})
+	certs := keys.NewCertificates(keys.Config{Machine: config.DescribeMachine(c), Own: own, Keyring: live, Links: &link.Links{}, Log: log.With("component", "certificates")})
 	return &peer{
 		node:    node{Config: c, record: r, own: own, version: version, log: log, troubles: newTroubles(), failures: parts.NewFailures(c.StateDir)},
 		keyring: live, certs: certs, fetcher: keys.NewFetcher(certs, log), gate: roster.NewGate(live.IsNewKey),
-		standing: &recovery.Member{Machine: describeMachine(c), Own: own, Keys: certs, Log: log},
+		standing: &recovery.Member{Machine: config.DescribeMachine(c), Own: own, Keys: certs, Log: log},
 	}
 }
 
@@ -177,7 +178,7 @@ func (n *node) endRemovedPeer(ctx context.Context) error {
 	if !n.APIOnly() {
 		left := leave.HasLeftByItself(n.DataDir)
 		n.failures.ReporterFor("membership")(fmt.Errorf("%w, so it stops its pods", roster.ErrRemoved)) // for who has started it
-		if err := teardown.StopRemovedPods(ctx, forTeardown(n.Config)); err != nil {
+		if err := teardown.StopRemovedPods(ctx, config.ForTeardown(n.Config)); err != nil {
 			n.log.DebugContext(ctx, "not all containers have stopped in order", "err", err)
 		}
 		if left && ctx.Err() != nil { // `skein leave` has stopped the daemon, and goes on with them

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/link/stage"
 	"skein.dev/skein/network"
 	"skein.dev/skein/network/ipvs"
@@ -35,7 +36,7 @@ func boundForwarded(limit int) func(c net.Conn, inside bool) (leave func()) {
 // makeProxyBackend makes what the proxy writes services to. own are the addresses that the peer
 // serves itself.
 func (n *node) makeProxyBackend(own []netip.Addr) (backend proxy.Backend, err error) {
-	table := nft.Config{Own: own, Ports: listReserved(n.Config).Ports, Pods: n.ClusterCIDRs}
+	table := nft.Config{Own: own, Ports: config.ListReserved(n.Config).Ports, Pods: n.ClusterCIDRs}
 	switch n.datapath.Proxy {
 	case network.ProxyIPVS:
 		backend, err = ipvs.New(ipvs.Config{Config: table, ClusterOnly: n.ProxyMode != network.ProxyIPVS})

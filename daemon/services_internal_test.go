@@ -9,21 +9,14 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"skein.dev/skein/api/hint"
+	"skein.dev/skein/internal/host/config"
+	"skein.dev/skein/internal/host/preflight"
 	"skein.dev/skein/network"
 )
 
-func TestAnUnknownProxyModeIsRefusedWithTheKnownOnes(t *testing.T) {
-	c := DefaultConfig()
-	c.ProxyMode = "iptables"
-	if err := c.checkNetwork(); err == nil || !strings.Contains(strings.Join(hint.Of(err), ""), "nftables, ipvs or userspace") {
-		t.Errorf("got %v with the hints %q", err, hint.Of(err))
-	}
-}
-
 func TestUsersAreToldWhatUserspaceCannotDo(t *testing.T) {
 	d := network.Datapath{Proxy: network.ProxyUserspace, NoNftables: true}
-	if got := adviseMachine(DefaultConfig(), machineFacts{datapath: d}); !slices.Equal(got, []string{d.Limits()}) || !strings.Contains(got[0], "NetworkPolicy") {
+	if got := preflight.AdviseOn(config.ForPreflight(DefaultConfig()), preflight.Facts{Datapath: d}); !slices.Equal(got, []string{d.Limits()}) || !strings.Contains(got[0], "NetworkPolicy") {
 		t.Errorf("the advice is %q", got)
 	}
 	var node []corev1.NodeCondition

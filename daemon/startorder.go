@@ -7,6 +7,7 @@ import (
 
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/ingress"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/heap"
 	"skein.dev/skein/internal/mesh/apinames"
 	"skein.dev/skein/internal/mesh/fence"
@@ -21,11 +22,11 @@ func (p *peer) listParts() []Part {
 		Flag: p.TLSSANs, Store: p.store, Peers: p.peers, Own: p.own, Certificates: p.certs, Log: p.log.With("component", "certificates"),
 	}
 	finisher := leave.Finisher{
-		Machine: describeMachine(p.Config), Own: p.own, Self: p.api.ClientConfig(selfUser), ConfigForPeer: p.certs.ConfigForPeer, ListPeers: p.membership.ListPeers,
+		Machine: config.DescribeMachine(p.Config), Own: p.own, Self: p.api.ClientConfig(selfUser), ConfigForPeer: p.certs.ConfigForPeer, ListPeers: p.membership.ListPeers,
 		IsLeader: func() bool { return p.store.Status().Leader == p.store.ServerID() }, Log: p.log,
 	}
 	self := roster.Self{
-		Machine: describeMachine(p.Config), Record: p.record, Store: p.store, Peers: p.peers, Uplink: &p.uplink, Fingerprint: p.certs.Fingerprint,
+		Machine: config.DescribeMachine(p.Config), Record: p.record, Store: p.store, Peers: p.peers, Uplink: &p.uplink, Fingerprint: p.certs.Fingerprint,
 		Found: func(ctx context.Context) error { return apinames.RecordFirstVIP(ctx, p.store, p.VIP) }, Log: p.log,
 	}
 	vip := apinames.VIPKeeper{Store: p.store, Own: p.own, Certificates: p.certs, Proxy: p.proxyVIP, Wake: p.announcer.Wake, Log: p.log}

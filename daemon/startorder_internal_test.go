@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/internal/userfile"
 )
 
 func TestAKubeletRunsAlsoWhenItsEngineDoesNot(t *testing.T) {
@@ -54,5 +56,19 @@ func TestANodeWhoseKubeletDoesNotRunIsNotReady(t *testing.T) {
 	report(nil)
 	if told, not := notReady(parts.nodeConditions(time.Now())); not || told != "" {
 		t.Errorf("the kubelet runs and is contradicted: %q", told)
+	}
+}
+
+func TestAnUnusedFileIsOnTheNodeAndLeavesThePeerHealthy(t *testing.T) {
+	all := newTroubles()
+	all.reporterFor(unusedFiles)(errors.New("a.yaml is not read"))
+	var shown []string
+	for _, c := range all.nodeConditions(time.Now()) {
+		if c.Status == corev1.ConditionTrue {
+			shown = append(shown, string(c.Type)+": "+c.Message)
+		}
+	}
+	if want := []string{string(userfile.NotUsedCondition) + ": a.yaml is not read"}; !slices.Equal(shown, want) {
+		t.Errorf("got %q, want %q", shown, want)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/mesh/keys"
 )
 
@@ -11,7 +12,7 @@ import (
 // are others than peers.
 func (p *peer) toClients(use identity.Use) *tls.Config {
 	show := p.certs.PresentCertificate(use)
-	c := newServerTLS(p.API)
+	c := config.NewServerTLS(p.API)
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return show() }
 	return c
 }

@@ -15,6 +15,7 @@ import (
 
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/status"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/teardown"
 	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/localdisk"
@@ -41,7 +42,7 @@ func writeOrphans(ctx context.Context, n *node) error {
 	if err != nil {
 		return err
 	}
-	return writeOwnCondition(ctx, n, describeOrphans(ids, findVolumesDir(n.Config), time.Now()))
+	return writeOwnCondition(ctx, n, describeOrphans(ids, config.FindVolumesDir(n.Config), time.Now()))
 }
 
 func writeThinSpace(ctx context.Context, n *node) error {
@@ -49,7 +50,7 @@ func writeThinSpace(ctx context.Context, n *node) error {
 	if err != nil {
 		return err
 	}
-	return writeOwnCondition(ctx, n, describeThinSpace(space, findVolumesDir(n.Config), time.Now()))
+	return writeOwnCondition(ctx, n, describeThinSpace(space, config.FindVolumesDir(n.Config), time.Now()))
 }
 
 // describeThinSpace returns the condition of a Node whose thin volumes in dir have this room. Its figure
@@ -108,7 +109,7 @@ func describeOrphans(ids []string, dir string, now time.Time) corev1.NodeConditi
 func DescribeVolumes(ctx context.Context, c Config) string {
 	var parts []string
 	var claims map[string]string
-	for _, dir := range listVolumeDirs(c) {
+	for _, dir := range config.ListVolumeDirs(c) {
 		names, snapshots, err := localdisk.ListVolumes(dir)
 		if err != nil {
 			names = []string{"all"}

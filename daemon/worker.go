@@ -27,6 +27,7 @@ import (
 	"skein.dev/skein/engine"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
+	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/heap"
 	"skein.dev/skein/internal/host/nodeauth"
@@ -60,12 +61,12 @@ type worker struct {
 
 // runWorker runs the worker that r describes until ctx ends.
 func runWorker(ctx context.Context, c Config, r *datadir.Record, version string, log *slog.Logger) error {
-	adoptSettings(&c, r.Settings)
+	config.AdoptSettings(&c, r.Settings)
 	w := &worker{node: node{
 		Config: c, record: r, own: datadir.NewOwn(c.DataDir, r), version: version, log: log, troubles: newTroubles(), failures: parts.NewFailures(c.StateDir),
 	}}
 	var err error
-	if w.certs, err = workers.LoadCertificates(describeMachine(c), w.listNodeAddresses()[0], log.With("component", "certificates")); err != nil {
+	if w.certs, err = workers.LoadCertificates(config.DescribeMachine(c), w.listNodeAddresses()[0], log.With("component", "certificates")); err != nil {
 		return parts.Fatal(err)
 	}
 	if err := w.writeIncarnation(w.certs.Current().Cluster.Incarnation); err != nil {
@@ -158,7 +159,7 @@ func (w *worker) listParts() []Part {
 // clientConfig returns the configuration of a client of the API. All act as the worker's node,
 // whatever user the component is on a full peer.
 func (w *worker) clientConfig(component string) *rest.Config {
-	keys := describeMachine(w.Config).Keys()
+	keys := config.DescribeMachine(w.Config).Keys()
 	return &rest.Config{
 		Host: workers.OwnAPI(w.Port), UserAgent: "skein/" + component, QPS: -1, WarningHandler: rest.NoWarnings{},
 		// client-go reads the file again when it has changed.

@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import (
 	"cmp"
@@ -99,16 +99,6 @@ func (c Config) checkCredentialProviders() error {
 	return nil
 }
 
-// loadCredentialProviders returns the plugins for the kubelet of a daemon that starts.
-// Without them only some pulls fail.
-func (n *node) loadCredentialProviders(ctx context.Context) []credentials.Plugin {
-	plugins, err := credentials.ReadPlugins(n.CredentialConfig, n.CredentialBinDir)
-	if err != nil {
-		n.log.ErrorContext(ctx, "no credential provider is asked for logins to registries", "err", err)
-	}
-	return plugins
-}
-
 // adviseKubeletConfig returns a line for each setting of the kubelet that is not honoured,
 // and for each static pod that will not run.
 func (c Config) adviseKubeletConfig(ctx context.Context) []string {
@@ -126,14 +116,14 @@ func (c Config) adviseKubeletConfig(ctx context.Context) []string {
 // listRefusedStaticPods returns an error, which begins with the path, for each file with a pod that will not run.
 func (c Config) listRefusedStaticPods(ctx context.Context) []error {
 	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // a bad one names no directory
-	source := staticpod.Source{Node: c.Name, Path: k.settings.StaticPodPath, Prepare: newStaticPodPreparer(ctx)}
+	source := staticpod.Source{Node: c.Name, Path: k.settings.StaticPodPath, Prepare: NewStaticPodPreparer(ctx)}
 	_, refused := source.ReadFiles(nil)
 	return refused
 }
 
-// newStaticPodPreparer returns what the API server does to a new pod before admission, for
+// NewStaticPodPreparer returns what the API server does to a new pod before admission, for
 // pods that never pass through it.
-func newStaticPodPreparer(ctx context.Context) func(*corev1.Pod) error {
+func NewStaticPodPreparer(ctx context.Context) func(*corev1.Pod) error {
 	return func(pod *corev1.Pod) error {
 		defaulting.Pod(pod)
 		kinds.Pod().Strategy.PrepareCreate(ctx, pod)
@@ -142,10 +132,10 @@ func newStaticPodPreparer(ctx context.Context) func(*corev1.Pod) error {
 	}
 }
 
-// loadKubeletSettings returns the settings for the kubelet of a daemon that starts. If the
+// LoadKubeletSettings returns the settings for the kubelet of a daemon that starts. If the
 // files have been spoilt since the last start, that start's settings hold: the guard
 // restarts a daemon unasked, and the mesh must not lose a voter to a typing error.
-func loadKubeletSettings(ctx context.Context, c Config, log *slog.Logger) (configfile.Settings, error) {
+func LoadKubeletSettings(ctx context.Context, c Config, log *slog.Logger) (configfile.Settings, error) {
 	last := filepath.Join(c.DataDir, datadir.LastKubeletConfigFile)
 	k, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir)
 	if err != nil {

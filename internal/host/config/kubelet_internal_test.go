@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import (
 	"log/slog"
@@ -23,7 +23,7 @@ func TestFlagsOutrankTheKubeletsFile(t *testing.T) {
 	c, write := newConfigWithKubeletFile(t)
 	c.PodMaxPIDs = 100
 	write("podPidsLimit: 200\nimageGCHighThresholdPercent: 90\nclusterDNS: [10.96.0.10]")
-	s, err := loadKubeletSettings(t.Context(), c, slog.New(slog.DiscardHandler))
+	s, err := LoadKubeletSettings(t.Context(), c, slog.New(slog.DiscardHandler))
 	if err != nil || *s.PodPidsLimit != 100 || *s.ImageGCHighThresholdPercent != 90 {
 		t.Fatalf("got %+v, %v", s, err)
 	}
@@ -36,7 +36,7 @@ func TestADaemonRestartsThoughTheKubeletsFileIsSpoilt(t *testing.T) {
 	c, write := newConfigWithKubeletFile(t)
 	for _, text := range []string{"maxPods: 7", "maxPods: seven"} {
 		write(text)
-		if s, err := loadKubeletSettings(t.Context(), c, slog.New(slog.DiscardHandler)); err != nil || s.MaxPods != 7 {
+		if s, err := LoadKubeletSettings(t.Context(), c, slog.New(slog.DiscardHandler)); err != nil || s.MaxPods != 7 {
 			t.Errorf("%s: got %d, %v", text, s.MaxPods, err)
 		}
 	}

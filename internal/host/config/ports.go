@@ -1,8 +1,9 @@
-package daemon
+package config
 
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 
@@ -10,12 +11,16 @@ import (
 	"skein.dev/skein/api/ingressclass"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/network"
+	"skein.dev/skein/network/lb"
+	"skein.dev/skein/proxy"
+	"skein.dev/skein/proxy/render"
 )
 
 const firstUnprivilegedPort = 1024
 
-// parseNodePorts returns the range of node ports, the zero value if it is none.
-func parseNodePorts(c Config) apiserver.PortRange {
+// ParseNodePorts returns the range of node ports, the zero value if it is none.
+func ParseNodePorts(c Config) apiserver.PortRange {
 	r, err := utilnet.ParsePortRange(cmp.Or(c.NodePorts, datadir.DefaultNodePorts))
 	if err != nil || r.Base < 1 || r.Size < 1 {
 		return apiserver.PortRange{}
@@ -26,14 +31,14 @@ func parseNodePorts(c Config) apiserver.PortRange {
 // checkNodePorts refuses a range with a port of the mesh or of Gateways, which a Service would get and
 // not be reached at, or with those of the machines' own services, such as ssh.
 func (c *Config) checkNodePorts() error {
-	r := parseNodePorts(*c)
+	r := ParseNodePorts(*c)
 	if r == (apiserver.PortRange{}) {
 		return fmt.Errorf("service-node-port-range %q: want two ports like %s", c.NodePorts, datadir.DefaultNodePorts)
 	}
 	if c.NodePorts == datadir.DefaultNodePorts {
 		return nil // who puts the mesh's ports there knows it
 	}
-	for _, p := range listReserved(*c).Ports {
+	for _, p := range ListReserved(*c).Ports {
 		if r.First <= int32(p.Number) && int32(p.Number) <= r.Last {
 			return hint.Add(fmt.Errorf("service-node-port-range %s: the mesh itself listens on %d", c.NodePorts, p.Number),
 				"begin at 11000; a Service of type LoadBalancer has ports like 80 on all machines")
@@ -48,4 +53,32 @@ func (c *Config) checkNodePorts() error {
 			fmt.Sprintf("end at %d", ingressclass.FirstGatewayPort-1))
 	}
 	return nil
+}
+
+// Upstream's ports of the components that work on one peer at a time. Each peer that may
+// hold the role answers there, as upstream's instances do that do not lead.
+const (
+	ControllersPort = 10257
+	SchedulerPort   = 10259
+)
+
+// ListReserved returns the addresses and ports that Services and host ports cannot have,
+// because peers use them. All peers are assumed to use the same ports.
+func ListReserved(c Config) render.Reserved {
+	return render.Reserved{
+		Ranges: slices.Concat(c.ClusterCIDRs, c.ServiceCIDRs),
+		Ports: []lb.Port{
+			{Protocol: lb.TCP, Number: uint16(c.Port)},
+			{Protocol: lb.UDP, Number: uint16(c.Port)},
+			{Protocol: lb.TCP, Number: uint16(c.GuardPort)},
+			{Protocol: lb.TCP, Number: uint16(c.NodePort)},
+			{Protocol: lb.TCP, Number: proxy.HealthPort},
+			{Protocol: lb.TCP, Number: proxy.MetricsPort},
+			{Protocol: lb.TCP, Number: SchedulerPort},
+			{Protocol: lb.TCP, Number: ControllersPort},
+			{Protocol: lb.TCP, Number: apiserver.DNSMetricsPort},
+			{Protocol: lb.UDP, Number: network.VXLANPort},
+		},
+		FirstNodePort: uint16(ParseNodePorts(c).First), LastNodePort: uint16(ParseNodePorts(c).Last),
+	}
 }

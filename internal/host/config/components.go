@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import (
 	"errors"
@@ -60,11 +60,8 @@ func listDeclinedRoles(c Config) []role.Name {
 	return out
 }
 
-// errNoEngine is returned where an API-only peer is asked for its container engine.
-var errNoEngine = errors.New("engine: this peer has none, it is only an API server")
-
-// checkVIP refuses a --vip that this machine could not answer for.
-func checkVIP(c Config) error {
+// CheckVIP refuses a --vip that this machine could not answer for.
+func CheckVIP(c Config) error {
 	if c.VIP == "" {
 		return nil
 	}
@@ -88,4 +85,15 @@ func (c *Config) completeSANs() (err error) {
 		return fmt.Errorf("tls-san: %w", err)
 	}
 	return nil
+}
+
+// SelectControllers returns the controllers that run while this peer has their role. In a cloud our own
+// load balancers run only if they are named: a Service that the cloud is to keep inside would be open
+// at the machines' public addresses until the cloud has answered.
+func SelectControllers(c Config) (controllers.Selection, error) {
+	s, err := controllers.Select(c.Controllers)
+	if err == nil && c.Cloud.Name != "" {
+		s.DisableUnlessNamed(controllers.LoadBalancers)
+	}
+	return s, err
 }

@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import (
 	"context"
@@ -132,8 +132,8 @@ func (c *APIConfig) checkTLS() error {
 	return nil
 }
 
-// newServerTLS returns the TLS versions and cipher suites for the peer's servers. The flags have been checked.
-func newServerTLS(c APIConfig) *tls.Config {
+// NewServerTLS returns the TLS versions and cipher suites for the peer's servers. The flags have been checked.
+func NewServerTLS(c APIConfig) *tls.Config {
 	oldest, _ := cliflag.TLSVersion(c.TLSMinVersion)
 	suites, _ := cliflag.TLSCipherSuites(c.TLSCipherSuites)
 	return &tls.Config{MinVersion: oldest, CipherSuites: suites}
@@ -142,7 +142,7 @@ func newServerTLS(c APIConfig) *tls.Config {
 // CheckFiles says what is wrong with the files that the kubelet, the scheduler and the API server
 // are given, before anything is made or started. Its error joins one for each.
 func (c *Config) CheckFiles(ctx context.Context) error {
-	_, err := readSchedulerFile(*c)
+	_, err := ReadSchedulerFile(*c)
 	return errors.Join(c.checkKubeletFiles(), err, c.describeAPIFiles().CheckFiles(ctx))
 }
 

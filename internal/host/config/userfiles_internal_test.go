@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import (
 	"context"
@@ -6,17 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/watch"
-
-	"skein.dev/skein/internal/userfile"
 )
 
-func TestFilesThatAreNotUsedAreOnTheNodeUntilTheyAreMended(t *testing.T) {
+func TestUnusedFilesAreReportedUntilTheyAreFixed(t *testing.T) {
 	c := DefaultConfig()
 	c.DataDir, c.StateDir, c.ManifestsDir = t.TempDir(), "/run/none", ""
 	write := func(name, text string) {
@@ -50,17 +46,13 @@ func TestFilesThatAreNotUsedAreOnTheNodeUntilTheyAreMended(t *testing.T) {
 		var watch sync.WaitGroup
 		defer watch.Wait()
 		defer cancel()
-		troubles := newTroubles()
-		watch.Go(func() { _ = watchFiles(ctx, c, nil, troubles.reporterFor(unusedFiles)) })
+		var reported atomic.Pointer[error]
+		watch.Go(func() { _ = WatchFiles(ctx, c, nil, func(err error) { reported.Store(&err) }) })
 		look := func() (message string) {
 			time.Sleep(filesPeriod)
 			synctest.Wait()
-			for _, condition := range troubles.nodeConditions(time.Now()) {
-				if condition.Status == corev1.ConditionTrue && condition.Type != userfile.NotUsedCondition {
-					t.Errorf("the peer is not healthy: %v", condition)
-				} else if condition.Status == corev1.ConditionTrue {
-					message = condition.Message
-				}
+			if err := reported.Load(); err != nil && *err != nil {
+				message = (*err).Error()
 			}
 			return strings.TrimPrefix(message, adviseResolvConf("/etc/resolv.conf")) // the host's is as it is
 		}

@@ -1,4 +1,4 @@
-package daemon
+package config
 
 import (
 	"bytes"
@@ -17,7 +17,9 @@ import (
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/apiserver"
 	"skein.dev/skein/apiserver/audit"
+	"skein.dev/skein/controllers"
 	"skein.dev/skein/internal/host/datadir"
+	"skein.dev/skein/internal/host/preflight"
 	"skein.dev/skein/internal/userfile"
 	"skein.dev/skein/kubelet/credentials"
 	"skein.dev/skein/kubelet/spec"
@@ -167,7 +169,7 @@ func listRefusedFiles(ctx context.Context, c Config) (lines []string) {
 	if c.worker {
 		return lines
 	}
-	_, err = readSchedulerFile(c)
+	_, err = ReadSchedulerFile(c)
 	note(c.SchedulerConfig, err)
 	if c.AuthenticationConfig != "" {
 		note(c.AuthenticationConfig, (&apiserver.Config{AuthenticationFile: c.AuthenticationConfig}).CheckFiles(ctx))
@@ -178,10 +180,10 @@ func listRefusedFiles(ctx context.Context, c Config) (lines []string) {
 	return lines
 }
 
-// watchFiles tells report which of the administrator's files are not used, and whether logs-forward
+// WatchFiles tells report which of the administrator's files are not used, and whether logs-forward
 // fails, or nil, whenever that changes, until ctx ends. While all is well it reads them only after
 // one has changed. forwarder may be nil.
-func watchFiles(ctx context.Context, c Config, forwarder *forward.Health, report func(error)) error {
+func WatchFiles(ctx context.Context, c Config, forwarder *forward.Health, report func(error)) error {
 	k, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // listRefusedFiles tells
 	paths := append(listYAMLFiles(c), c.KubeletConfigDir, k.settings.StaticPodPath, findLoginsFile(c),
 		c.Logs.Forward.CAFile, c.Logs.Forward.CertFile, c.Logs.Forward.KeyFile, c.Logs.Forward.HeadersFile, filepath.Join(c.DataDir, datadir.RegistryDir))
@@ -225,4 +227,10 @@ func stampFiles(paths []string, depth int) (stamps []string) {
 		}
 	}
 	return stamps
+}
+
+// Advise says what will trouble the peer, though it can run.
+func Advise(ctx context.Context, c Config) []string {
+	selection, _ := controllers.Select(c.Controllers) // Complete has checked it
+	return slices.Concat(preflight.Advise(ctx, ForPreflight(c)), c.adviseKubeletConfig(ctx), adviseFiles(ctx, c), selection.Notes())
 }
