@@ -10,34 +10,34 @@ import (
 
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/backup"
+	"skein.dev/skein/internal/mesh/snapshot"
 )
 
-// makeBackups makes what makes the backups that the mesh's schedule asks for.
-func (p *peer) makeBackups(ctx context.Context) error {
-	c := p.keyring.Load().Cluster
-	p.backups = backup.NewKeeper(backup.Config{
-		Self: p.record.Name, Store: p.store, Roles: p.store, Sealer: p.api.Sealer(),
+// newBackupKeeper makes what makes the backups that the mesh's schedule asks for.
+func newBackupKeeper(ctx context.Context, cp *controlPlane, snapshots *snapshot.Writer) *backup.Keeper {
+	c := cp.keyring.Load().Cluster
+	return backup.NewKeeper(backup.Config{
+		Self: cp.record.Name, Store: cp.store, Roles: cp.store, Sealer: cp.api.Sealer(),
 		Cluster: c.ID, Incarnation: c.Incarnation, Continues: c.Continues,
-		Write: p.snapshots.WriteBackup, Failed: func(err error) { p.reportFailedBackup(ctx, p.membership.FindPeer(string(p.record.Name)), err) }, Log: p.log.With("component", "backup"),
+		Write: snapshots.WriteBackup, Failed: func(err error) { cp.reportFailedBackup(ctx, cp.membership.FindPeer(string(cp.record.Name)), err) }, Log: cp.log.With("component", "backup"),
 	})
-	return nil
 }
 
 // reportFailedBackup makes an event about this peer. It does so by itself: a broadcaster has
 // room for thousands.
-func (n *node) reportFailedBackup(ctx context.Context, own *v1alpha1.Peer, err error) {
+func (a *clusterAccess) reportFailedBackup(ctx context.Context, own *v1alpha1.Peer, err error) {
 	now := metav1.Now()
-	about := corev1.ObjectReference{APIVersion: v1alpha1.SchemeGroupVersion.String(), Kind: "Peer", Name: string(n.record.Name)}
+	about := corev1.ObjectReference{APIVersion: v1alpha1.SchemeGroupVersion.String(), Kind: "Peer", Name: string(a.record.Name)}
 	if own != nil {
 		about.UID = own.UID
 	}
-	_, failed := n.client.CoreV1().Events(metav1.NamespaceDefault).Create(ctx, &corev1.Event{
+	_, failed := a.client.CoreV1().Events(metav1.NamespaceDefault).Create(ctx, &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: about.Name + ".", Namespace: metav1.NamespaceDefault}, InvolvedObject: about,
-		Type: corev1.EventTypeWarning, Reason: "BackupFailed", Message: err.Error(), Source: n.eventSource("backup"),
+		Type: corev1.EventTypeWarning, Reason: "BackupFailed", Message: err.Error(), Source: a.eventSource("backup"),
 		FirstTimestamp: now, LastTimestamp: now, Count: 1,
 	}, metav1.CreateOptions{})
 	if failed != nil {
-		n.log.DebugContext(ctx, "cannot write an event", "err", failed)
+		a.log.DebugContext(ctx, "cannot write an event", "err", failed)
 	}
 }
 

@@ -14,12 +14,16 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
 	events "k8s.io/client-go/tools/record" // record is what a peer keeps of itself
 
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/metrics"
 	"skein.dev/skein/controllers"
+	"skein.dev/skein/internal/mesh/roster"
+	"skein.dev/skein/link"
+	"skein.dev/skein/network"
 )
 
 // kits makes a component's access to the cluster.
@@ -115,4 +119,42 @@ func (r reporters) Update(e *corev1.Event) (*corev1.Event, error) {
 // Patch implements events.EventSink.
 func (r reporters) Patch(e *corev1.Event, data []byte) (*corev1.Event, error) {
 	return r[e.Source.Component].Patch(e, data) //nolint:wrapcheck // the broadcaster looks at the kind
+}
+
+// clusterAccess is how the components of a full peer or a worker reach the cluster. It does not tell
+// whether the state is on this machine.
+type clusterAccess struct {
+	*base
+
+	clientConfig    func(user string) *rest.Config
+	client          kubernetes.Interface            // the daemon's own
+	informers       informers.SharedInformerFactory // shared by all components
+	replicaVerified func() bool                     // what the informers show is known to be current
+	view            member.View                     // the health of all peers
+	feed            *network.Feed                   // the peers' addresses and pod ranges, for the pod network
+	uplink          *roster.Uplink                  // this machine's MTU and tunnel key, for the other peers
+	clients         *link.Clients                   // counts connections over all ports of the API and the node API
+}
+
+// newKits returns the maker of a component's clients.
+func (a *clusterAccess) newKits() *kits {
+	return &kits{
+		peer: a.record.Name, config: a.clientConfig, informers: a.informers,
+		replicaVerified: a.replicaVerified, metrics: metrics.New(a.version), log: a.log,
+	}
+}
+
+func (a *clusterAccess) runInformers(ctx context.Context) error {
+	a.informers.StartWithContext(ctx)
+	<-ctx.Done()
+	a.informers.Shutdown()
+	return nil
+}
+
+// waitForNodes waits for the informers that the daemon itself reads.
+func (a *clusterAccess) waitForNodes(ctx context.Context) error {
+	if !cache.WaitForCacheSync(ctx.Done(), a.informers.Core().V1().Nodes().Informer().HasSynced) {
+		return ctx.Err()
+	}
+	return nil
 }

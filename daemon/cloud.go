@@ -6,18 +6,17 @@ import (
 	"skein.dev/skein/network"
 )
 
-// makeCloud makes the controllers of a cloud provider that is not external.
-func (p *peer) makeCloud(selection controllers.Selection) (err error) {
-	if !p.Cloud.RunsHere() {
-		return nil
+// newCloudControllers makes the controllers of a cloud provider that is not external, nil if there is none.
+func newCloudControllers(cp *controlPlane, selection controllers.Selection) (*cloud.Controllers, error) {
+	if !cp.Cloud.RunsHere() {
+		return nil, nil
 	}
 	cfg := cloud.Config{
-		Provider: p.Cloud, Cluster: p.keyring.Load().Cluster.ID, As: p.api.ClientConfig, LeaveServices: selection.Runs(controllers.LoadBalancers),
-		HasQuorum: func() bool { return p.store.Status().Quorum }, Report: p.troubles.reporterFor("cloud-provider"), Log: p.log.With("component", "cloud"),
+		Provider: cp.Cloud, Cluster: cp.keyring.Load().Cluster.ID, As: cp.api.ClientConfig, LeaveServices: selection.Runs(controllers.LoadBalancers),
+		HasQuorum: func() bool { return cp.store.Status().Quorum }, Report: cp.troubles.reporterFor("cloud-provider"), Log: cp.log.With("component", "cloud"),
 	}
-	if p.Overlay == string(network.OverlayNever) { // else pods need no route, and a node without would take none
-		cfg.PodCIDRs = p.ClusterCIDRs
+	if cp.Overlay == string(network.OverlayNever) { // else pods need no route, and a node without would take none
+		cfg.PodCIDRs = cp.ClusterCIDRs
 	}
-	p.cloud, err = cloud.New(cfg)
-	return err
+	return cloud.New(cfg)
 }

@@ -17,27 +17,35 @@ import (
 	"skein.dev/skein/internal/mesh/keys"
 	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/internal/mesh/wire"
+	"skein.dev/skein/internal/mesh/workers"
 	"skein.dev/skein/link"
 )
 
 // clustersetUser is a service account, as the controllers' users are: only their writes are fenced.
 const clustersetUser = "system:serviceaccount:kube-system:clusterset-controller"
 
-// makeClusterset makes what links this mesh to others. Until it has a link all of it only waits.
-func (p *peer) makeClusterset(ctx context.Context) error {
-	kits := p.newKits()
-	kit, err := kits.makeKit(ctx, p.eventSource("clusterset"), clustersetUser)
+// linkedClusters is a full peer's side of the links to other meshes.
+type linkedClusters struct {
+	router   *clusterset.Router // of packets for them
+	links    *clusterset.Links
+	importer *clusterset.Importer // of their Services and Deployments
+}
+
+// newLinkedClusters makes what links this mesh to others. Until it has a link all of it only waits.
+func newLinkedClusters(ctx context.Context, cp *controlPlane) (*linkedClusters, error) {
+	kits := cp.newKits()
+	kit, err := kits.makeKit(ctx, cp.eventSource("clusterset"), clustersetUser)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	dialer, err := link.NewDialer(p.certs.Credentials(p.gate.Authorize))
+	dialer, err := link.NewDialer(cp.certs.Credentials(cp.gate.Authorize))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	router := clusterset.RouterConfig{
-		Kit: kit, Machines: func() []tunnel.Neighbor { return listNeighbors(p.membership.ListPeers()) }, Report: p.troubles.reporterFor("links-interface"),
+	routing := clusterset.RouterConfig{
+		Kit: kit, Machines: func() []tunnel.Neighbor { return listNeighbors(cp.membership.ListPeers()) }, Report: cp.troubles.reporterFor("links-interface"),
 		Dial: func(ctx context.Context, name string) (net.Conn, error) {
-			to := p.membership.FindPeer(name)
+			to := cp.membership.FindPeer(name)
 			if to == nil {
 				return nil, roster.ErrUnknownPeer
 			}
@@ -48,25 +56,26 @@ func (p *peer) makeClusterset(ctx context.Context) error {
 			return conn, nil
 		},
 	}
-	if !p.APIOnly() {
-		router.PodCIDRs = p.record.PodCIDRs
+	if !cp.APIOnly() {
+		routing.PodCIDRs = cp.record.PodCIDRs
 	}
-	if p.router, err = clusterset.NewRouter(router); err != nil {
-		return err
+	router, err := clusterset.NewRouter(routing)
+	if err != nil {
+		return nil, err
 	}
-	p.linked, err = clusterset.NewLinks(clusterset.Config{
-		Kit: kit, API: kits.config(clustersetUser), Router: p.router, Store: p.store, Sealer: p.api.Sealer(), View: p.pool,
-		HasQuorum: func() bool { s := p.store.Status(); return s.Quorum && s.Frozen == "" }, Peers: p.membership.ListPorts, SignUser: linkedUsers{p.keyring}.sign,
-		PodRanges: p.ClusterCIDRs, ServiceRanges: p.ServiceCIDRs,
+	links, err := clusterset.NewLinks(clusterset.Config{
+		Kit: kit, API: kits.config(clustersetUser), Router: router, Store: cp.store, Sealer: cp.api.Sealer(), View: cp.pool,
+		HasQuorum: func() bool { s := cp.store.Status(); return s.Quorum && s.Frozen == "" }, Peers: cp.membership.ListPorts, SignUser: linkedUsers{cp.keyring}.signUser,
+		PodRanges: cp.ClusterCIDRs, ServiceRanges: cp.ServiceCIDRs,
 		Incarnations: func() []string {
-			c := p.keyring.Load().Cluster
+			c := cp.keyring.Load().Cluster
 			return append([]string{c.Incarnation}, c.Continues...)
 		},
 	})
-	if err == nil {
-		p.importer = p.linked.NewImporter()
+	if err != nil {
+		return nil, err
 	}
-	return err
+	return &linkedClusters{router: router, links: links, importer: links.NewImporter()}, nil
 }
 
 // runImporter runs the importer beside the controllers, whose progress alone keeps the role.
@@ -85,7 +94,7 @@ func runImporter(ctx context.Context, importer *clusterset.Importer, report func
 // linkedUsers signs the certificates with which linked meshes use this one's API.
 type linkedUsers struct{ keyring *keys.Keyring }
 
-func (u linkedUsers) sign(user, group string, publicKey []byte, ttl time.Duration) (chain, ca []byte, err error) {
+func (u linkedUsers) signUser(user, group string, publicKey []byte, ttl time.Duration) (chain, ca []byte, err error) {
 	key, err := x509.ParsePKIXPublicKey(publicKey)
 	if err != nil {
 		return nil, nil, fmt.Errorf("read public key: %w", err)
@@ -112,21 +121,20 @@ func serveRelays(ctx context.Context, port net.Listener, router *clusterset.Rout
 	})
 }
 
-// makeRouter makes the worker's way to linked meshes, which leads through its full peers.
-func (w *worker) makeRouter(ctx context.Context) error {
-	kit, err := w.newKits().makeKit(ctx, w.eventSource("clusterset"), clustersetUser)
+// newWorkerRouter makes the worker's way to linked meshes, which leads through its full peers.
+func newWorkerRouter(ctx context.Context, a *clusterAccess, peers *workers.FullPeers) (*clusterset.Router, error) {
+	kit, err := a.newKits().makeKit(ctx, a.eventSource("clusterset"), clustersetUser)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	w.router, err = clusterset.NewRouter(clusterset.RouterConfig{
-		Kit: kit, PodCIDRs: w.record.PodCIDRs, Worker: true, Report: w.troubles.reporterFor("links-interface"),
+	return clusterset.NewRouter(clusterset.RouterConfig{
+		Kit: kit, PodCIDRs: a.record.PodCIDRs, Worker: true, Report: a.troubles.reporterFor("links-interface"),
 		Machines: func() (all []tunnel.Neighbor) {
-			for _, name := range w.peers.ListAnswering() {
+			for _, name := range peers.ListAnswering() {
 				all = append(all, tunnel.Neighbor{Name: name})
 			}
 			return all
 		},
-		Dial: w.peers.DialRelay,
+		Dial: peers.DialRelay,
 	})
-	return err
 }

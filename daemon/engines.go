@@ -54,3 +54,15 @@ func Clean(ctx context.Context, c Config) error {
 	err = errors.Join(err, firewall.New(firewall.Config{Pods: r.Settings.ClusterCIDRs}).Clean(ctx))
 	return errors.Join(err, n.Clean(ctx), cleanOtherProxyModes(ctx, datapath), network.RemoveCNIConfig(e.CNIConfDir()))
 }
+
+// replaceEngine has the guard replace a containerd that hangs. The containers go on.
+func (c nodeConfig) replaceEngine(ctx context.Context) {
+	if !c.engine.Embedded() {
+		return
+	}
+	if _, err := guard.Ask(ctx, c.StateDir, guard.ReplaceEngine); err != nil {
+		c.log.WarnContext(ctx, "containerd does not answer and cannot be replaced", "err", err)
+		return
+	}
+	c.log.ErrorContext(ctx, "containerd hangs and is replaced")
+}

@@ -9,8 +9,8 @@ import (
 	"skein.dev/skein/internal/mesh/fence"
 )
 
-// makePodFencing makes the watchdog's client; kit's may write the status of this node's pods.
-func (n *node) makePodFencing(kit component.Kit) *fence.Pods {
+// newPodFencing makes the watchdog's client; kit's may write the status of this node's pods.
+func newPodFencing(n nodeConfig, kit component.Kit) *fence.Pods {
 	c := fence.Config{
 		Kit: kit, LeaseTime: n.FencingTime, StateDir: n.StateDir, CgroupRoot: n.CgroupParent,
 		CountVoters: n.countVoters, Log: n.log.With("component", "fencing"),

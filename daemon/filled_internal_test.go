@@ -49,13 +49,11 @@ func TestAnEmptyReplicaIsNotTakenForTheTruth(t *testing.T) {
 				t.Fatal(err)
 			}
 			synctest.Test(t, func(t *testing.T) {
-				p := &peer{
-					node: node{
-						Config: Config{StateDir: dir}, record: &datadir.Record{Name: "p1"}, log: slog.New(slog.DiscardHandler),
-						informers: informers.NewSharedInformerFactory(fake.NewClientset(), 0),
-					},
-					store: openBlankStore(t), replicaWasEmpty: blank,
-				}
+				p := &node{nodeNetwork: &nodeNetwork{}, nodeConfig: nodeConfig{clusterAccess: &clusterAccess{
+					base:      &base{Config: Config{StateDir: dir}, record: &datadir.Record{Name: "p1"}, log: slog.New(slog.DiscardHandler)},
+					informers: informers.NewSharedInformerFactory(fake.NewClientset(), 0),
+				}}}
+				r := &replica{store: openBlankStore(t), wasEmpty: blank}
 				core := p.informers.Core().V1()
 				if err := component.IndexPodsByNode(core.Pods().Informer()); err != nil {
 					t.Fatal(err)
@@ -70,7 +68,7 @@ func TestAnEmptyReplicaIsNotTakenForTheTruth(t *testing.T) {
 				go func() { synced <- p.waitForNodes(ctx) }()
 				ended := make(chan error, 1)
 				go func() { ended <- p.keepNames(ctx) }()
-				if err := p.whenFilled(p.runInformers)(ctx); err != nil {
+				if err := r.whenFilled(p.runInformers)(ctx); err != nil {
 					t.Error(err)
 				}
 				if err := <-synced; (err != nil) != blank {

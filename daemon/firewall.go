@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,7 +14,6 @@ import (
 
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/api/status"
-	"skein.dev/skein/ingress"
 	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/firewall"
 	"skein.dev/skein/internal/host/parts"
@@ -29,17 +27,15 @@ import (
 type hostFirewall struct {
 	*firewall.Keeper
 
-	node     *node
+	node     nodeConfig
+	network  *network.Network
 	status   atomic.Pointer[firewall.Status] // the last that was reported
 	reported chan struct{}                   // capacity 1
-	// ingressBound says that the last attempt to open a port for Ingresses has succeeded. They count
-	// as open during an attempt too, when they may be another program's.
-	ingressBound atomic.Bool
 }
 
-func newHostFirewall(n *node) *hostFirewall {
-	f := &hostFirewall{node: n, reported: make(chan struct{}, 1)}
-	listens := n.datapath.Proxy == network.ProxyUserspace
+func newHostFirewall(n nodeConfig, pods *network.Network, datapath network.Datapath) *hostFirewall {
+	f := &hostFirewall{node: n, network: pods, reported: make(chan struct{}, 1)}
+	listens := datapath.Proxy == network.ProxyUserspace
 	f.Keeper = firewall.New(firewall.Config{
 		Addresses: n.Addresses, Pods: n.ClusterCIDRs, Services: n.ServiceCIDRs, DNS: n.record.Settings.DNSAddresses(), DNSClients: n.DNSClients,
 		Ports: config.ListReserved(n.Config).Ports, Cluster: f.describeCluster, Untranslated: listens || n.ProxyMode == network.ProxyIPVS, Listens: listens,
@@ -59,14 +55,14 @@ func newHostFirewall(n *node) *hostFirewall {
 // before the store can say who is a member.
 func (f *hostFirewall) describeCluster() firewall.Cluster {
 	n := f.node
-	c := firewall.Cluster{Members: n.listSeedAddresses(), OtherCNI: n.network.HasYielded()}
+	c := firewall.Cluster{Members: n.listSeedAddresses(), OtherCNI: f.network.HasYielded()}
 	for _, p := range n.view.Peers() {
 		c.Members = append(c.Members, p.Addresses...)
 	}
 	for _, p := range n.feed.Peers() {
 		c.Members = append(c.Members, p.Addresses...)
 	}
-	if n.ingress != nil && f.ingressBound.Load() {
+	if n.ingress != nil && n.ingress.ports.bound.Load() {
 		for _, port := range n.ingress.OpenPorts() {
 			c.Public = append(c.Public, lb.Port{Protocol: lb.TCP, Number: port})
 		}
@@ -74,12 +70,16 @@ func (f *hostFirewall) describeCluster() firewall.Cluster {
 	return c
 }
 
-// run keeps the firewall open for the cluster, and the Node's condition up to date.
-func (f *hostFirewall) run(ctx context.Context) error {
+// keepOpen keeps the firewall open for the cluster, and the Node's condition up to date.
+func (f *hostFirewall) keepOpen(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
 	defer cancel()
+	var ports <-chan struct{}
+	if in := f.node.ingress; in != nil {
+		ports = in.ports.changed
+	}
 	helpers.Go(func() {
 		for ctx.Err() == nil {
 			view, feed := f.node.view.Changed(), f.node.feed.Changed()
@@ -88,6 +88,7 @@ func (f *hostFirewall) run(ctx context.Context) error {
 			case <-ctx.Done():
 			case <-view:
 			case <-feed:
+			case <-ports:
 			}
 		}
 	})
@@ -138,16 +139,6 @@ func (f *hostFirewall) writeCondition(ctx context.Context) error {
 		return fmt.Errorf("write condition of own node: %w", err)
 	}
 	return nil
-}
-
-// listenForIngress opens a TCP port for Ingresses or Gateways, and has the firewall follow at once.
-func (f *hostFirewall) listenForIngress(ctx context.Context, port int) (net.Listener, error) {
-	defer f.Wake()
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", port))
-	if port == ingress.HTTPPort || port == ingress.HTTPSPort {
-		f.ingressBound.Store(err == nil)
-	}
-	return l, err
 }
 
 // observedBackend tells the firewall of the Services that the proxy writes.

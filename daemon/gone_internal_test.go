@@ -44,11 +44,11 @@ func TestARemovedPeerGivesUpItsLeaseAndGivesContainersTheirGracePeriod(t *testin
 	check(runtime.StartContainer(ctx, &runtimeapi.StartContainerRequest{ContainerId: made.ContainerId}))
 	check(nil, guard.LeasePeers{LeaseTime: time.Minute, Peers: []guard.LeasePeer{{ServerID: "renewer"}}}.Save(dir))
 
-	n := &node{
+	b := &base{
 		Config: Config{Name: "a", DataDir: dir, StateDir: dir, RuntimeEndpoint: "unix://" + socket, CgroupParent: "/skein-test-none"},
 		record: &datadir.Record{Name: "a"}, failures: parts.NewFailures(dir), log: slog.New(slog.DiscardHandler),
 	}
-	if err := n.endRemovedPeer(ctx); !strings.Contains(err.Error(), "was removed") {
+	if err := b.endRemovedPeer(ctx); !strings.Contains(err.Error(), "was removed") {
 		t.Errorf("got %v", err)
 	}
 	if got, _ := runtime.Grace("db"); got < 15 {

@@ -17,12 +17,12 @@ import (
 
 // newHistoryMesh returns this peer's access to the metrics and logs of all machines. It asks
 // their node APIs as the API server does.
-func (p *peer) newHistoryMesh() *history.Mesh {
+func newHistoryMesh(b *base, view member.View, certs *keys.Certificates, late *latePeer) *history.Mesh {
 	return &history.Mesh{
-		Self: p.record.Name, View: p.pool, Copies: p.History.Copies, Log: p.log.With("component", "history"),
-		HasNode: func(name member.Name) bool { return !p.membership.IsAPIOnly(string(name)) },
+		Self: b.record.Name, View: view, Copies: b.History.Copies, Log: b.log.With("component", "history"),
+		HasNode: late.hasNode,
 		Transport: &http.Transport{
-			DialTLSContext: nodeAPIDialer{p.pool, p.certs, p.NodePort}.dial, DisableCompression: true, MaxIdleConnsPerHost: 4, IdleConnTimeout: 2 * history.CopyEvery,
+			DialTLSContext: nodeAPIDialer{view, certs, b.NodePort}.dialNodeAPI, DisableCompression: true, MaxIdleConnsPerHost: 4, IdleConnTimeout: 2 * history.CopyEvery,
 			MaxResponseHeaderBytes: 16 << 10, // a worker is not trusted
 		},
 	}
@@ -35,8 +35,8 @@ type nodeAPIDialer struct {
 	port  int
 }
 
-// dial connects to the node API of the peer that address names as its host.
-func (d nodeAPIDialer) dial(ctx context.Context, network, address string) (net.Conn, error) {
+// dialNodeAPI connects to the node API of the peer that address names as its host.
+func (d nodeAPIDialer) dialNodeAPI(ctx context.Context, network, address string) (net.Conn, error) {
 	name, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err

@@ -13,33 +13,23 @@ import (
 	"skein.dev/skein/link"
 )
 
-// servedProtocols returns the peer protocols of the one port.
-func (p *peer) servedProtocols() []link.Protocol {
-	all := []link.Protocol{link.Raft, link.Peer, link.Gossip, link.Program, link.Lease, link.Keys, link.Witness, link.Relay}
-	if !p.APIOnly() {
-		all = append(all, link.Images)
-	}
-	return all
-}
-
-// makeExchange makes what gives the engine's images to other peers and gets theirs.
-func (p *peer) makeExchange() error {
-	l, err := p.newLinks()
+// newPeerExchange makes what gives the engine's images to other peers and gets theirs.
+func newPeerExchange(cp *controlPlane, e *engine.Engine) (*engine.Exchange, error) {
+	l, err := newPeerDialer(cp.base, cp.peerIdentity)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	p.exchange, err = engine.NewExchange(engine.ExchangeConfig{
-		Engine: p.engine, Listener: p.port.Listener(link.Images), Log: p.log.With("component", "images"),
-		Peers: func() []string { return listImagePeers(p.membership, p.record.Name) },
-		Dial:  p.dialByName(l, link.Images),
+	return engine.NewExchange(engine.ExchangeConfig{
+		Engine: e, Listener: cp.port.Listener(link.Images), Log: cp.log.With("component", "images"),
+		Peers: func() []string { return listImagePeers(cp.membership, cp.record.Name) },
+		Dial:  l.dialByName(cp.membership, link.Images),
 	})
-	return err
 }
 
 // dialByName returns what connects to a protocol of the peer of a name.
-func (p *peer) dialByName(l *peerDialer, proto link.Protocol) func(context.Context, string) (net.Conn, error) {
+func (l *peerDialer) dialByName(m *roster.Roster, proto link.Protocol) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, peer string) (net.Conn, error) {
-		address, id, err := locatePeer(p.membership, peer)
+		address, id, err := locatePeer(m, peer)
 		if err != nil {
 			return nil, err
 		}

@@ -20,24 +20,24 @@ const guardCheck = 30 * time.Second
 
 // keepGuard starts the guard again if it was killed. The new one adopts this daemon and
 // containerd. Without a guard nobody would start them after a crash.
-func (n *node) keepGuard(ctx context.Context) error {
-	file := filepath.Join(n.StateDir, datadir.GuardFile)
+func (b *base) keepGuard(ctx context.Context) error {
+	file := filepath.Join(b.StateDir, datadir.GuardFile)
 	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
 		<-ctx.Done() // this daemon was started without one
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("look for the guard's configuration: %w", err)
 	}
-	e, err := config.NewEngine(n.Config, "", nil)
+	e, err := config.NewEngine(b.Config, "", nil)
 	if err != nil {
 		return err
 	}
-	return guard.Keep(ctx, n.StateDir, guardCheck, func() error {
-		cmd, err := guard.Start(filepath.Join(e.ProgramsDir(), programs.Guard), file, filepath.Join(n.DataDir, datadir.GuardLog))
+	return guard.Keep(ctx, b.StateDir, guardCheck, func() error {
+		cmd, err := guard.Start(filepath.Join(e.ProgramsDir(), programs.Guard), file, filepath.Join(b.DataDir, datadir.GuardLog))
 		if err != nil {
 			return err
 		}
-		n.log.WarnContext(ctx, "the guard had ended and was started again", "pid", cmd.Process.Pid)
+		b.log.WarnContext(ctx, "the guard had ended and was started again", "pid", cmd.Process.Pid)
 		go func() { _ = cmd.Wait() }() // it outlives this daemon, or is reaped
 		return nil
 	})

@@ -14,13 +14,13 @@ import (
 
 func TestOnlyAdministratorsKeepConnectionsWithoutABound(t *testing.T) {
 	for group, kept := range map[string]bool{user.SystemPrivilegedGroup: true, user.AllAuthenticated: false} {
-		p := &peer{node: node{clients: link.NewClients(1, 4)}} // two known connections a user
+		clients := link.NewClients(1, 4) // two known connections a user
 		l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer l.Close()
-		bounded := p.clients.Limit(l)
+		bounded := clients.Limit(l)
 		connect := func() net.Conn {
 			far, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", l.Addr().String())
 			if err != nil {
@@ -37,7 +37,7 @@ func TestOnlyAdministratorsKeepConnectionsWithoutABound(t *testing.T) {
 		var last net.Conn
 		for range 3 {
 			last = connect()
-			p.knowClient(last.LocalAddr().String(), &user.DefaultInfo{Name: "u", Groups: []string{group}})
+			knowClients(clients)(last.LocalAddr().String(), &user.DefaultInfo{Name: "u", Groups: []string{group}})
 		}
 		connect() // takes the place of a stranger
 		_ = last.SetReadDeadline(time.Now().Add(200 * time.Millisecond))

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"path/filepath"
 
@@ -12,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"skein.dev/skein/api/logsearch"
+	"skein.dev/skein/api/member"
 	"skein.dev/skein/logs"
 	"skein.dev/skein/logs/collect"
 	"skein.dev/skein/logs/forward"
@@ -21,69 +21,69 @@ import (
 // logsDir is the store of package logs, in the data directory.
 const logsDir = "logs"
 
-// nodeLogs are the parts of a machine that keep and search logs. What is off is nil.
+// nodeLogs keeps the logs of this machine. What is off is nil.
 type nodeLogs struct {
-	// ofPeer has what only a full peer gives its recorder.
-	ofPeer   logs.RecorderConfig
-	recorder *logs.Recorder
-	searcher *logs.Searcher
-
+	recorder      *logs.Recorder
 	forwardHealth *forward.Health
 }
 
-// makeLogRecorder makes what keeps the logs of this machine, before its kubelet.
-func (n *node) makeLogRecorder() {
+// newNodeLogs makes what keeps the logs in podLogDir, and serves them on historyAPI.
+func newNodeLogs(n nodeConfig, podLogDir string, historyAPI *http.ServeMux) nodeLogs {
 	if !n.History.Logging {
-		return
+		return nodeLogs{}
 	}
-	c := n.logs.ofPeer
+	c := n.peerLogs
 	size, _ := resource.ParseQuantity(n.Logs.MaxSize) // Complete has checked it
-	c.Self, c.Dir, c.PodLogDir, c.Log = n.record.Name, filepath.Join(n.DataDir, logsDir), n.agentDirs.logs, n.log.With("component", "logs")
+	c.Self, c.Dir, c.PodLogDir, c.Log = n.record.Name, filepath.Join(n.DataDir, logsDir), podLogDir, n.log.With("component", "logs")
 	c.MaxBytes, c.Retention, c.Forward = size.Value(), n.Logs.Retention, n.Logs.Forward
 	c.Pods, c.Namespaces = n.informers, cmp.Or(n.policyInformers, n.informers)
 	if c.Forward.URL != "" {
 		c.ForwardHealth = new(forward.Health)
-		n.logs.forwardHealth, n.nodeAPI.metrics = c.ForwardHealth, append(n.nodeAPI.metrics, c.ForwardHealth)
 	}
-	n.logs.recorder = logs.NewRecorder(c)
-	n.historyAPI.Handle(logs.NodePath, n.logs.recorder)
+	recorder := logs.NewRecorder(c)
+	historyAPI.Handle(logs.NodePath, recorder)
+	return nodeLogs{recorder: recorder, forwardHealth: c.ForwardHealth}
 }
 
 // keepLogs returns when the logs of a pod may be removed.
-func (n *node) keepLogs(ctx context.Context, pod *corev1.Pod) {
-	if n.logs.recorder != nil {
-		n.logs.recorder.Drain(ctx, pod)
+func (l nodeLogs) keepLogs(ctx context.Context, pod *corev1.Pod) {
+	if l.recorder != nil {
+		l.recorder.Drain(ctx, pod)
 	}
 }
 
-// openAuditCopy returns where the API server writes audit lines for the search, nil if nowhere.
-func (p *peer) openAuditCopy() io.Writer {
-	if !p.History.Logging || p.APIOnly() || p.API.Audit == nil || p.API.Audit.PolicyFile == "" {
+// newAuditCopy returns where the API server writes audit lines for the search, nil if nowhere.
+func newAuditCopy(b *base) *collect.Audit {
+	if !b.History.Logging || b.APIOnly() || b.API.Audit == nil || b.API.Audit.PolicyFile == "" {
 		return nil
 	}
-	p.logs.ofPeer.Audit = collect.NewAudit(p.record.Name)
-	return p.logs.ofPeer.Audit
+	return collect.NewAudit(b.record.Name)
 }
 
-// serveLogs answers the paths of the API that search logs.
-func (p *peer) serveLogs(w http.ResponseWriter, r *http.Request) {
-	switch {
-	case p.logs.searcher == nil:
-		http.Error(w, fmt.Sprintf("%s runs with --logging=false", p.record.Name), http.StatusNotFound)
-	case r.URL.Path == logsearch.Path:
-		p.logs.searcher.ServeHTTP(w, r)
-	default:
-		loki.Handler{Searcher: p.logs.searcher}.ServeHTTP(w, r)
-	}
+// configurePeerLogs returns what only a full peer gives its recorder of logs.
+func configurePeerLogs(cp *controlPlane) (logs.RecorderConfig, error) {
+	_, client, err := cp.newKits().newClient("system:skein-logs")
+	return logs.RecorderConfig{Audit: cp.auditCopy, Mesh: cp.history, Client: client}, err
 }
 
-// makeLogSearcher makes what searches the logs of all machines, and what a full peer's recorder needs.
-func (p *peer) makeLogSearcher(context.Context) (err error) {
-	if !p.History.Logging {
+// newLogSearcher makes what searches the logs of all machines, nil if logging is off.
+func newLogSearcher(cp *controlPlane) *logs.Searcher {
+	if !cp.History.Logging {
 		return nil
 	}
-	p.logs.searcher = logs.NewSearcher(logs.SearcherConfig{Mesh: p.history, Allow: p.api.Allow, Namespaces: p.informers.Core().V1().Namespaces().Lister()})
-	p.logs.ofPeer.Mesh = p.history
-	_, p.logs.ofPeer.Client, err = p.newKits().newClient("system:skein-logs")
-	return err
+	return logs.NewSearcher(logs.SearcherConfig{Mesh: cp.history, Allow: cp.api.Allow, Namespaces: cp.informers.Core().V1().Namespaces().Lister()})
+}
+
+// serveLogSearch returns the handler of the API's paths that search logs. searcher may be nil.
+func serveLogSearch(searcher *logs.Searcher, self member.Name) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case searcher == nil:
+			http.Error(w, fmt.Sprintf("%s runs with --logging=false", self), http.StatusNotFound)
+		case r.URL.Path == logsearch.Path:
+			searcher.ServeHTTP(w, r)
+		default:
+			loki.Handler{Searcher: searcher}.ServeHTTP(w, r)
+		}
+	}
 }

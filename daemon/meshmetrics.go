@@ -7,12 +7,17 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/backup"
 	"skein.dev/skein/internal/host/datadir"
 )
 
-// meshMetrics tells how the store, membership and roles are, as this peer sees them. It
-// implements prometheus.Collector. Everything is looked up when somebody asks.
-type meshMetrics struct{ *peer }
+// meshMetrics reports the store, membership and roles as this peer sees them. Everything is looked up
+// at each scrape.
+type meshMetrics struct {
+	*controlPlane
+
+	schedule *backup.Server
+}
 
 // meshFigure is a metric of the mesh without labels.
 type meshFigure struct {
@@ -50,11 +55,7 @@ func (m meshMetrics) readFigures() []meshFigure {
 	}
 }
 
-// Describe implements prometheus.Collector. It is free to describe nothing.
-func (meshMetrics) Describe(chan<- *prometheus.Desc) {}
-
-// Collect implements prometheus.Collector.
-func (m meshMetrics) Collect(ch chan<- prometheus.Metric) {
+func (m meshMetrics) collectMetrics(ch chan<- prometheus.Metric) {
 	for _, f := range m.readFigures() {
 		ch <- prometheus.MustNewConstMetric(prometheus.NewDesc(f.name, f.help, nil, nil), f.kind, f.value)
 	}

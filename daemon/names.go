@@ -25,10 +25,12 @@ import (
 	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/sleep"
+	"skein.dev/skein/apiserver"
 	"skein.dev/skein/dnsaddon"
 	"skein.dev/skein/guard"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/link"
 )
 
 // While the daemon is away its pods still ask for names. The guard then starts
@@ -154,6 +156,23 @@ func (n *node) writeNames() error {
 	return nil
 }
 
+// maxNameClients bounds the TCP connections to the cluster DNS, which any pod may open: the files of
+// this process are for the store and the API, too. One more ends the oldest of the address that has most.
+const maxNameClients = 1024
+
+// newDNS makes the cluster DNS.
+func newDNS(ctx context.Context, a *clusterAccess) (*dnsaddon.DNS, error) {
+	kit, err := a.newKits().makeKit(ctx, a.eventSource("dns"), "system:skein-dns")
+	if err != nil {
+		return nil, err
+	}
+	return dnsaddon.New(dnsaddon.Config{
+		Kit: kit, Domain: a.ClusterDomain, Addresses: a.record.Settings.DNSAddresses(), View: a.view, Metrics: fmt.Sprintf(":%d", apiserver.DNSMetricsPort),
+		PodRanges: a.ClusterCIDRs, Outside: dnsaddon.Outside{Clients: a.DNSClients, Addresses: a.Addresses},
+		Given: a.sockets, Relieve: a.relieveStandby, Limit: link.NewClients(maxNameClients, maxNameClients).Limit, LimitMetrics: a.clients.Limit,
+	})
+}
+
 // runDNS runs the cluster DNS. The guard is told when it answers and, however it ends,
 // when it no longer does: the standby then takes over at once, though the rest of the
 // daemon may take long to end.
@@ -163,8 +182,8 @@ func (n *node) runDNS(ctx context.Context) error {
 }
 
 // relieveStandby sends the standby away for as long as the daemon answers.
-func (n *node) relieveStandby(ctx context.Context) {
-	repeatWish(ctx, func() error { return n.tellGuard(ctx, guard.StandBack) })
+func (b *base) relieveStandby(ctx context.Context) {
+	repeatWish(ctx, func() error { return b.tellGuard(ctx, guard.StandBack) })
 }
 
 // A wish is repeated after so long, sooner when it was not heard.
@@ -189,12 +208,12 @@ func repeatWish(ctx context.Context, say func() error) {
 
 // tellGuard also does so when ctx has ended, and waits for the answer: of two
 // wishes the guard must not hear the second one first.
-func (n *node) tellGuard(ctx context.Context, act guard.Act) error {
+func (b *base) tellGuard(ctx context.Context, act guard.Act) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	_, err := guard.Ask(ctx, n.StateDir, act)
+	_, err := guard.Ask(ctx, b.StateDir, act)
 	if err != nil && !errors.Is(err, guard.ErrNotRunning) {
-		n.log.WarnContext(ctx, "cannot reach the guard", "act", act, "err", err)
+		b.log.WarnContext(ctx, "cannot reach the guard", "act", act, "err", err)
 	}
 	return err
 }

@@ -3,102 +3,78 @@ package daemon
 import (
 	"context"
 	"crypto/tls"
-	"fmt"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"strconv"
 	"sync"
 	"time"
 
-	snapshots "github.com/kubernetes-csi/external-snapshotter/client/v8/clientset/versioned"
 	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/informers"
-	"k8s.io/client-go/kubernetes"
 
 	"skein.dev/skein/api/component"
-	"skein.dev/skein/api/member"
-	"skein.dev/skein/apiserver"
 	"skein.dev/skein/clusterset"
-	"skein.dev/skein/dnsaddon"
 	"skein.dev/skein/engine"
-	"skein.dev/skein/ingress"
 	"skein.dev/skein/internal/host/agentdirs"
 	"skein.dev/skein/internal/host/cloudinit"
 	"skein.dev/skein/internal/host/config"
-	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/hostaddr"
-	"skein.dev/skein/internal/host/ingressproc"
 	"skein.dev/skein/internal/host/parts"
-	"skein.dev/skein/internal/host/podprobe"
 	"skein.dev/skein/internal/mesh/fence"
-	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/kubelet/credentials"
-	"skein.dev/skein/link"
 	"skein.dev/skein/localdisk"
+	"skein.dev/skein/logs"
 	"skein.dev/skein/monitor"
-	"skein.dev/skein/network"
-	"skein.dev/skein/network/lb"
-	"skein.dev/skein/network/userspace"
-	"skein.dev/skein/policy"
-	"skein.dev/skein/proxy"
 )
 
-// node makes a machine a node of the cluster: container engine, pod network, service
-// proxy, cluster DNS and kubelet. It does not know where the cluster's state is: its
-// components read it through the kits that makeNode is given.
-type node struct {
-	Config
-	record   *datadir.Record // identity and cluster-wide settings, as they were at the start
-	own      *datadir.Own    // the record as it is now, with the last known peers
-	version  string
-	log      *slog.Logger
-	troubles *troubles       // parts that keep failing, as conditions of the Node
-	failures *parts.Failures // parts that fail now, for `skein start`
-	sockets  []*os.File      // of the cluster DNS, from the guard; may be none
-
-	clients         *link.Clients                   // counts connections over all ports of the API and the node API
-	feed            *network.Feed                   // the peers' addresses and pod ranges, for the pod network
-	client          kubernetes.Interface            // the daemon's own
-	informers       informers.SharedInformerFactory // shared by all components
-	policyInformers informers.SharedInformerFactory // those of the NetworkPolicies, which go by the pods of all nodes; nil: informers
-	view            member.View                     // the health of all peers
-	replicaVerified func() bool                     // what the informers show is known to be current
-	apiReady        func(context.Context) error     // waits until the API knows what its users may do
-	countVoters     func() int                      // how many peers vote in the store; nil: not known here, and no pod is fenced
-	nodeAPI         nodeAPI
+// nodeConfig has what a full peer or a worker gives its node.
+type nodeConfig struct {
+	*clusterAccess
 
 	engine   *engine.Engine
-	exchange *engine.Exchange // of images, with other peers; nil: there is none
-	network  *network.Network
-	uplink   roster.Uplink
-	firewall *hostFirewall
+	exchange *engine.Exchange   // of images, with other peers
 	router   *clusterset.Router // to linked meshes
-	proxy    *proxy.Proxy
-	policies *policy.Enforcer
-	podProbe *podprobe.Probe
-	ingress  *ingress.Server // nil: not on this machine
-	// ingressMetrics are there before it is: the API server shows them.
-	ingressMetrics *ingress.Metrics
-	dns            *dnsaddon.DNS
-	agentDirs      agentDirs
-	volumes        *localdisk.Driver
-	provision      *localdisk.Provisioner
-	kubelet        *kubelet.Kubelet
-	hostPorts      lb.Feed // from kubelet to proxy
-	fencing        *fence.Pods
-	recorder       *monitor.Recorder // of metrics; nil: they are not recorded
-	logs           nodeLogs
-	historyAPI     http.ServeMux // the paths of the node API below history.Path
+	nodeAPI  nodeAPI
 
-	datapath   network.Datapath
-	forwarder  *userspace.Forwarder // nil: the kernel forwards services
-	unenforced *policy.Unenforced   // nil: policies hold
+	// A worker has none of these.
+	ingress     *peerIngress
+	peerLogs    logs.RecorderConfig
+	apiReady    func(context.Context) error // waits until the API knows what its users may do
+	countVoters func() int                  // how many peers vote in the store; nil: no pod is fenced
+
+	// policyInformers has the pods of all nodes, for NetworkPolicies. It is nil where informers has them.
+	policyInformers informers.SharedInformerFactory
+}
+
+// node makes a machine a node of the cluster: container engine, pod network, service
+// proxy, cluster DNS and kubelet. It does not know where the cluster's state is.
+type node struct {
+	nodeConfig
+	*nodeNetwork
+	nodeStorage
+
+	kubelet *kubelet.Kubelet
+	fencing *fence.Pods
+}
+
+// nodeStorage is what a node keeps on its disks.
+type nodeStorage struct {
+	agentDirs  agentDirs
+	logs       nodeLogs
+	historyAPI *http.ServeMux    // the paths of the node API below history.Path
+	volumes    *localdisk.Driver // nil on a worker, as is provision
+	provision  *localdisk.Provisioner
+}
+
+// agentDirs are directories of the peer under the names by which storage
+// drivers, log shippers and monitoring agents mount them everywhere.
+type agentDirs struct {
+	kubelet string // pods' volumes, and the sockets of plugins
+	logs    string // a directory for each pod
+	links   string // a link for each container
 }
 
 // nodeAPI says how the kubelet serves its API. It asks for client certificates and does
@@ -109,150 +85,88 @@ type nodeAPI struct {
 	metrics   []prometheus.Collector // besides the kubelet's and the exchange's
 }
 
-// eventSource returns the source of events that a component of this machine reports.
-func (n *node) eventSource(part string) corev1.EventSource {
-	return corev1.EventSource{Component: part, Host: string(n.record.Name)}
+// newNode makes all components of a node; none runs yet.
+func newNode(ctx context.Context, c nodeConfig) (*node, error) {
+	if err := component.IndexPodsByNode(c.informers.Core().V1().Pods().Informer()); err != nil { // for fencing and the standby's names
+		return nil, err
+	}
+	nw, err := newNodeNetwork(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	storage, err := newNodeStorage(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	k, fencing, err := newKubelet(ctx, c, nw, storage)
+	if err != nil {
+		return nil, err
+	}
+	return &node{nodeConfig: c, nodeNetwork: nw, nodeStorage: storage, kubelet: k, fencing: fencing}, nil
 }
 
-func (n *node) makeEngine() (err error) {
-	n.engine, err = config.NewEngine(n.Config, "", n.log.With("component", "engine"))
-	return err
+func newNodeStorage(ctx context.Context, c nodeConfig) (s nodeStorage, err error) {
+	s.agentDirs.kubelet, s.agentDirs.logs, s.agentDirs.links = agentdirs.Bind(ctx, c.DataDir, c.engine, c.log)
+	s.historyAPI = http.NewServeMux()
+	s.logs = newNodeLogs(c, s.agentDirs.logs, s.historyAPI)
+	if !c.record.Worker { // its provisioner would need rights over the volumes of all
+		s.volumes, s.provision, err = newVolumes(ctx, c.clusterAccess, s.agentDirs.kubelet)
+	}
+	return s, err
 }
 
-// makeNode makes all components of the node but the engine, which must be there. Each gets
-// its access to the cluster from kits of its own.
-func (n *node) makeNode(ctx context.Context, newKits func() *kits) error {
-	dnsAddrs := n.record.Settings.DNSAddresses()
-	err := component.IndexPodsByNode(n.informers.Core().V1().Pods().Informer()) // for fencing and the standby's names
+func newKubelet(ctx context.Context, n nodeConfig, nw *nodeNetwork, s nodeStorage) (*kubelet.Kubelet, *fence.Pods, error) {
+	kit, err := n.newKits().makeKit(ctx, n.eventSource("kubelet"), "system:node:"+string(n.record.Name))
 	if err != nil {
-		return err
-	}
-	if n.datapath, err = network.ChooseDatapath(n.ProxyMode); err != nil {
-		return err
-	}
-	if err := n.makeNetwork(); err != nil {
-		return err
-	}
-	kit, err := newKits().makeKit(ctx, n.eventSource("proxy"), "system:kube-proxy")
-	if err != nil {
-		return err
-	}
-	backend, err := n.makeProxyBackend(dnsAddrs)
-	if err != nil {
-		return err
-	}
-	if n.proxy, err = proxy.New(proxy.Config{
-		Kit: kit, Backend: backend, Mode: string(n.datapath.Proxy), View: n.view, Own: dnsAddrs, Reserved: config.ListReserved(n.Config), Ports: &n.hostPorts, Listeners: n.listForeignListeners,
-		LinkedRanges: func() ([]netip.Prefix, <-chan struct{}) { return n.router.WatchRanges() }, // a worker makes its router later
-		Listen:       n.listenForStrangers, Metrics: func(ctx context.Context) (net.Listener, error) { return n.listenForStrangers(ctx, proxy.MetricsPort) },
-	}); err != nil {
-		return err
-	}
-	if err := n.makePolicies(ctx, newKits); err != nil {
-		return err
-	}
-	if kit, err = newKits().makeKit(ctx, n.eventSource("dns"), "system:skein-dns"); err != nil {
-		return err
-	}
-	if n.dns, err = dnsaddon.New(dnsaddon.Config{
-		Kit: kit, Domain: n.ClusterDomain, Addresses: dnsAddrs, View: n.view, Metrics: fmt.Sprintf(":%d", apiserver.DNSMetricsPort),
-		PodRanges: n.ClusterCIDRs, Outside: dnsaddon.Outside{Clients: n.DNSClients, Addresses: n.Addresses},
-		Given: n.sockets, Relieve: n.relieveStandby, Limit: link.NewClients(maxNameClients, maxNameClients).Limit, LimitMetrics: n.clients.Limit,
-	}); err != nil {
-		return err
-	}
-	if n.podProbe, err = newPodProbe(n); err != nil {
-		return err
-	}
-	n.agentDirs.kubelet, n.agentDirs.logs, n.agentDirs.links = agentdirs.Bind(ctx, n.DataDir, n.engine, n.log)
-	n.makeLogRecorder()
-	if !n.record.Worker { // its provisioner would need rights over the volumes of all
-		if err := n.makeVolumes(ctx, newKits()); err != nil {
-			return err
-		}
-	}
-	return n.makeKubelet(ctx, newKits())
-}
-
-// maxNameClients bounds the TCP connections to the cluster DNS, which any pod may open: the files of
-// this process are for the store and the API, too. One more ends the oldest of the address that has most.
-const maxNameClients = 1024
-
-// makeVolumes makes the storage driver of the machine's own disk.
-func (n *node) makeVolumes(ctx context.Context, kits *kits) error {
-	const user = "system:skein-volumes"
-	kit, err := kits.makeKit(ctx, n.eventSource("volumes"), user)
-	if err != nil {
-		return err
-	}
-	cfg := kits.config(user)
-	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, "" // as custom resources are served
-	all, err := snapshots.NewForConfig(cfg)
-	if err != nil {
-		return fmt.Errorf("make client for snapshots: %w", err)
-	}
-	n.volumes, err = localdisk.New(localdisk.Config{
-		NodeID: string(n.record.Name), Dir: config.FindVolumesDir(n.Config), VolumeGroup: n.VolumeGroup, KubeletDir: n.agentDirs.kubelet,
-		KeepFree: func(capacity int64) int64 { return config.ReserveDiskBesideVolumes(n.Config, capacity) }, Version: n.version, Log: kit.Log,
-	})
-	if err != nil {
-		return err
-	}
-	n.provision, err = localdisk.NewProvisioner(kit, all, n.volumes)
-	return err
-}
-
-func (n *node) makeKubelet(ctx context.Context, kits *kits) error {
-	kit, err := kits.makeKit(ctx, n.eventSource("kubelet"), "system:node:"+string(n.record.Name))
-	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	given, err := config.LoadKubeletSettings(ctx, n.Config, n.log)
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
-	n.fencing = n.makePodFencing(kit)
+	fencing := newPodFencing(n, kit)
 	c := kubelet.Config{
-		AllowStart: n.fencing.AllowStart, NotReady: n.podProbe.NotReady, Settings: given, PrepareStaticPod: config.NewStaticPodPreparer(ctx), CredentialProviders: n.loadCredentialProviders(ctx),
+		AllowStart: fencing.AllowStart, NotReady: nw.podProbe.NotReady, Settings: given, PrepareStaticPod: config.NewStaticPodPreparer(ctx), CredentialProviders: n.loadCredentialProviders(ctx),
 		Kit: kit, NodeIPs: n.listNodeAddresses(), CRIEndpoint: n.engine.Endpoint(),
-		RootDir: n.agentDirs.kubelet, LogDir: n.agentDirs.logs, LogLinksDir: n.agentDirs.links, KeepLogs: n.keepLogs,
+		RootDir: s.agentDirs.kubelet, LogDir: s.agentDirs.logs, LogLinksDir: s.agentDirs.links, KeepLogs: s.logs.keepLogs,
 		VitalCgroups: []string{n.CgroupParent + "/daemon", n.CgroupParent + "/guard", n.CgroupParent + "/watchdog"},
 		CgroupRoot:   n.CgroupParent, ClusterDNS: n.record.Settings.DNSAddresses(), ClusterDomain: n.ClusterDomain,
 		PodCIDRs: n.record.PodCIDRs, Listen: net.JoinHostPort("", strconv.Itoa(n.NodePort)),
 		TLS: n.nodeAPI.serving, ImportImages: n.engine.Import,
-		Authorize: refuseBrowsers(n.nodeAPI.authorize), Limit: n.clients.Limit, Version: n.version, HostPorts: &n.hostPorts, Isolate: n.isolatePod, Labels: n.topologyLabels(),
-		RuntimeHangs: n.replaceEngine, Standalone: n.record.Worker, Metrics: n.nodeAPI.metrics, History: &n.historyAPI,
+		Authorize: refuseBrowsers(n.nodeAPI.authorize), Limit: n.clients.Limit, Version: n.version, HostPorts: nw.hostPorts, Isolate: nw.policies.isolatePod, Labels: n.listTopologyLabels(),
+		RuntimeHangs: n.replaceEngine, Standalone: n.record.Worker, Metrics: n.nodeAPI.metrics, History: s.historyAPI,
 		InCloud: n.Cloud.Name != "" && !n.record.BehindNAT, // no cloud knows its address in the tunnel
 	}
-	if n.exchange != nil {
-		c.ImagePeers, c.TakeImage, c.Metrics = imagePeers{n.exchange}, n.exchange.TakeImported, append(c.Metrics, n.exchange.Metrics())
+	if s.logs.forwardHealth != nil {
+		c.Metrics = append(c.Metrics, s.logs.forwardHealth)
 	}
-	if n.provision != nil {
-		c.RelieveDisk = func(ctx context.Context) { relieveDisk(ctx, n.provision, n.log) }
+	c.ImagePeers, c.TakeImage, c.Metrics = imagePeers{n.exchange}, n.exchange.TakeImported, append(c.Metrics, n.exchange.Metrics())
+	if s.provision != nil {
+		c.RelieveDisk = func(ctx context.Context) { relieveDisk(ctx, s.provision, n.log) }
 	}
-	n.kubelet, err = kubelet.New(c)
-	return err
+	k, err := kubelet.New(c)
+	return k, fencing, err
 }
 
-// topologyLabels returns the labels of the peer's Node that say where and what the machine is.
-func (n *node) topologyLabels() map[string]string {
+// listTopologyLabels returns the labels of the peer's Node that say where and what the machine is.
+func (b *base) listTopologyLabels() map[string]string {
 	labels := map[string]string{}
 	for label, value := range map[string]string{
-		corev1.LabelTopologyZone: n.Zone, corev1.LabelTopologyRegion: n.Region,
+		corev1.LabelTopologyZone: b.Zone, corev1.LabelTopologyRegion: b.Region,
 		corev1.LabelInstanceTypeStable: cloudinit.Read(cloudinit.DataPath).InstanceType,
 	} {
 		if value != "" {
 			labels[label] = value
 		}
 	}
-	if n.record.BehindNAT {
+	if b.record.BehindNAT {
 		labels[corev1.LabelNodeExcludeBalancers] = "behind-nat" // no client outside reaches its address
 	}
 	return labels
 }
 
-// nodeParts returns the parts that make the machine a node of the cluster.
-func (n *node) nodeParts() []Part {
+// listNodeParts returns the parts that make the machine a node of the cluster. recorder may be nil.
+func (n *node) listNodeParts(recorder *monitor.Recorder) []Part {
 	parts := []Part{
 		{Name: "troubles", Run: n.showTroubles},                 // on the Node: parts that fail
 		{Name: "network", Run: n.network.Run, Restart: true},    // before pods: their addresses and routes
@@ -284,13 +198,10 @@ func (n *node) nodeParts() []Part {
 		setAsidePart(n),                 // on the Node: earlier stores and keys, until they are deleted
 		haltPart(n.StateDir, n.kubelet), // stops the pods when the machine shuts down
 	)
-	if n.recorder != nil {
-		parts = append(parts, Part{Name: "monitoring", Run: n.recorder.Run, Restart: true}) // after the parts that it scrapes
+	if recorder != nil {
+		parts = append(parts, Part{Name: "monitoring", Run: recorder.Run, Restart: true}) // after the parts that it scrapes
 	}
-	if n.exchange != nil {
-		parts = append(parts, Part{Name: "images", Run: n.exchange.Run}) // other peers ask for ours
-	}
-	return parts
+	return append(parts, Part{Name: "images", Run: n.exchange.Run}) // other peers ask for ours
 }
 
 // runProvisioner makes volumes once the API knows what its user may do.
@@ -329,53 +240,18 @@ func runAfter(ctx context.Context, within time.Duration, ready, run func(context
 	return run(ctx)
 }
 
-// listSeedAddresses returns the addresses at which the other peers were last dialed.
-func (n *node) listSeedAddresses() []netip.Addr { return hostaddr.OfPeers(n.own.Read().Seeds) }
-
-// followAddresses ends the daemon when the machine has moved. Addresses that a flag has set only change with it.
-func (n *node) followAddresses(ctx context.Context) error {
-	if !config.DescribeMachine(n.Config).FoundAddresses {
-		<-ctx.Done()
-		return nil
-	}
-	return hostaddr.Follow(ctx, hostaddr.Config{Own: n.Addresses, Pods: n.ClusterCIDRs, Others: n.listSeedAddresses, Log: n.log})
-}
-
-// prepareDataPlanes returns the function that runs the ingress's data plane in a process of its own.
-func (n *node) prepareDataPlanes(ctx context.Context) func(context.Context, *os.File) error {
-	return ingressproc.Prepare(ctx, ingressproc.Config{Cgroup: n.CgroupParent + "/ingress", LogLevel: n.LogLevel, Log: n.log})
-}
-
-// agentDirs are directories of the peer under the names by which storage
-// drivers, log shippers and monitoring agents mount them everywhere.
-type agentDirs struct {
-	kubelet string // pods' volumes, and the sockets of plugins
-	logs    string // a directory for each pod
-	links   string // a link for each container
-}
-
 // proxyVIP has the kernel lead connections to the virtual address to this peer's own API. Each peer
 // does, so that none has anything to prepare when it takes the address over.
 func (n *node) proxyVIP(vip netip.Addr) {
-	if n.proxy != nil {
-		n.proxy.SetVIP(vip, netip.AddrPortFrom(hostaddr.FindOfFamily(n.Addresses, vip), uint16(n.Port)))
-	}
-}
-
-// listNodeAddresses returns the addresses of this machine's Node.
-func (n *node) listNodeAddresses() []netip.Addr {
-	if n.record.BehindNAT {
-		return []netip.Addr{network.AddressBehindNAT(n.record.PodCIDRs)}
-	}
-	return n.Addresses
+	n.proxy.SetVIP(vip, netip.AddrPortFrom(hostaddr.FindOfFamily(n.Addresses, vip), uint16(n.Port)))
 }
 
 // loadCredentialProviders returns the plugins for the kubelet of a daemon that starts.
 // Without them only some pulls fail.
-func (n *node) loadCredentialProviders(ctx context.Context) []credentials.Plugin {
-	plugins, err := credentials.ReadPlugins(n.CredentialConfig, n.CredentialBinDir)
+func (b *base) loadCredentialProviders(ctx context.Context) []credentials.Plugin {
+	plugins, err := credentials.ReadPlugins(b.CredentialConfig, b.CredentialBinDir)
 	if err != nil {
-		n.log.ErrorContext(ctx, "no credential provider is asked for logins to registries", "err", err)
+		b.log.ErrorContext(ctx, "no credential provider is asked for logins to registries", "err", err)
 	}
 	return plugins
 }

@@ -14,11 +14,10 @@ import (
 	"skein.dev/skein/sched"
 )
 
-// configureNodeGroups returns what the cluster autoscaler needs of this peer.
-func (p *peer) configureNodeGroups(ctx context.Context) (*nodegroup.Config, error) {
-	rules := p.sched
+// configureNodeGroups returns what the cluster autoscaler needs of this peer. rules is its scheduler, or nil.
+func configureNodeGroups(ctx context.Context, cp *controlPlane, rules *sched.Scheduler, tokens *join.Tokens) (*nodegroup.Config, error) {
 	if rules == nil { // the peer never schedules, and yet has to know how that would go
-		kit, err := p.newKits().makeKit(ctx, corev1.EventSource{Component: "default-scheduler"}, "system:kube-scheduler")
+		kit, err := cp.newKits().makeKit(ctx, corev1.EventSource{Component: "default-scheduler"}, "system:kube-scheduler")
 		if err != nil {
 			return nil, err
 		}
@@ -27,8 +26,8 @@ func (p *peer) configureNodeGroups(ctx context.Context) (*nodegroup.Config, erro
 		}
 	}
 	return &nodegroup.Config{
-		Mesh:          scaledMesh{p.tokens, leave.Scaler{Self: p.api.ClientConfig(selfUser), Client: p.client, FindPeer: p.membership.FindPeer}},
-		Providers:     cmp.Or(p.ProvidersDir, filepath.Join(p.DataDir, "providers")),
+		Mesh:          scaledMesh{tokens, leave.Scaler{Self: cp.api.ClientConfig(selfUser), Client: cp.client, FindPeer: cp.membership.FindPeer}},
+		Providers:     cmp.Or(cp.ProvidersDir, filepath.Join(cp.DataDir, "providers")),
 		NewSimulation: func() plan.Simulation { return rules.NewSimulation() },
 	}, nil
 }

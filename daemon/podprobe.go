@@ -1,16 +1,19 @@
 package daemon
 
-import "skein.dev/skein/internal/host/podprobe"
+import (
+	"skein.dev/skein/internal/host/podprobe"
+	"skein.dev/skein/network"
+)
 
-// newPodProbe returns the probe of pods' traffic for a node whose pod network has been made.
-func newPodProbe(n *node) (*podprobe.Probe, error) {
+// newPodProbe returns the probe of pods' traffic.
+func newPodProbe(a *clusterAccess, pods *network.Network, datapath network.Datapath) (*podprobe.Probe, error) {
 	return podprobe.New(podprobe.Config{
 		Cluster: podprobe.Cluster{
-			Name: n.record.Name, PodCIDRs: n.record.PodCIDRs, ClusterCIDRs: n.ClusterCIDRs,
-			DNS: n.record.Settings.DNSAddresses(), Domain: n.ClusterDomain,
-			APIPort: uint16(n.Port), GuardPort: uint16(n.GuardPort), NoMasquerade: n.datapath.NoNftables,
+			Name: a.record.Name, PodCIDRs: a.record.PodCIDRs, ClusterCIDRs: a.ClusterCIDRs,
+			DNS: a.record.Settings.DNSAddresses(), Domain: a.ClusterDomain,
+			APIPort: uint16(a.Port), GuardPort: uint16(a.GuardPort), NoMasquerade: datapath.NoNftables,
 		},
-		Off: !n.PodProbe, Version: n.version, Network: n.network, Peers: n.feed, View: n.view,
-		Client: n.client, Informers: n.informers, Log: n.log.With("component", "pod-probe"),
+		Off: !a.PodProbe, Version: a.version, Network: pods, Peers: a.feed, View: a.view,
+		Client: a.client, Informers: a.informers, Log: a.log.With("component", "pod-probe"),
 	})
 }

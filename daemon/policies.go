@@ -10,32 +10,40 @@ import (
 	"skein.dev/skein/policy"
 )
 
-// makePolicies makes what enforces NetworkPolicies, also for pods that another network plugin
+// podPolicies applies NetworkPolicies to the pods of a node.
+type podPolicies struct {
+	*policy.Enforcer
+
+	unenforced *policy.Unenforced // nil: policies hold
+}
+
+// newPodPolicies makes what enforces NetworkPolicies, also for pods that another network plugin
 // connects: many such plugins do not.
-func (n *node) makePolicies(ctx context.Context, newKits func() *kits) error {
-	kit, err := newKits().makeKit(ctx, n.eventSource("policies"), "system:skein-policies")
+func newPodPolicies(ctx context.Context, n nodeConfig, datapath network.Datapath) (podPolicies, error) {
+	kit, err := n.newKits().makeKit(ctx, n.eventSource("policies"), "system:skein-policies")
 	if err != nil {
-		return err
+		return podPolicies{}, err
 	}
 	if n.policyInformers != nil {
 		kit.Informers = n.policyInformers
 	}
 	var kernel policy.Kernel
-	if !n.datapath.NoNftables {
+	var unenforced *policy.Unenforced
+	if !datapath.NoNftables {
 		kernel = nft.NewFilter("")
 	}
-	if n.datapath.Proxy == network.ProxyUserspace { // through a Service every client would be the machine, which may reach all
-		n.unenforced = policy.NewUnenforced(kit, kernel)
-		kernel = n.unenforced
+	if datapath.Proxy == network.ProxyUserspace { // through a Service every client would be the machine, which may reach all
+		unenforced = policy.NewUnenforced(kit, kernel)
+		kernel = unenforced
 	}
-	n.policies, err = policy.New(policy.Config{Kit: kit, Kernel: kernel, Report: n.troubles.reporterFor("policy-rules")})
-	return err
+	enforcer, err := policy.New(policy.Config{Kit: kit, Kernel: kernel, Report: n.troubles.reporterFor("policy-rules")})
+	return podPolicies{Enforcer: enforcer, unenforced: unenforced}, err
 }
 
 // isolatePod returns once the policies hold for a pod that is about to run, or why they cannot.
-func (n *node) isolatePod(ctx context.Context, pod *corev1.Pod) error {
-	if err := n.policies.Isolate(ctx, pod); err != nil || n.unenforced == nil {
+func (p podPolicies) isolatePod(ctx context.Context, pod *corev1.Pod) error {
+	if err := p.Isolate(ctx, pod); err != nil || p.unenforced == nil {
 		return err
 	}
-	return n.unenforced.Admit(pod)
+	return p.unenforced.Admit(pod)
 }

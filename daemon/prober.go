@@ -29,6 +29,16 @@ type peerDialer struct {
 	nodePort    int
 }
 
+// newPeerDialer returns a dialer to the protocols of other peers. Each component makes its own,
+// so that none depends on the connections of another.
+func newPeerDialer(b *base, id *peerIdentity) (*peerDialer, error) {
+	dialer, err := link.NewDialer(id.certs.Credentials(id.gate.Authorize))
+	if err != nil {
+		return nil, err
+	}
+	return &peerDialer{dialer: dialer, keyring: id.keyring, certificate: id.certs.PresentCertificate(identity.UsePeer), guardPort: b.GuardPort, nodePort: b.NodePort}, nil
+}
+
 // Dial implements gossip.Dialer.
 func (l *peerDialer) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
 	c, err := l.dialer.Dial(ctx, addr.String(), link.Gossip, "")

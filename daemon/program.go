@@ -31,52 +31,57 @@ func DescribeProgram(version string) upgrade.Output {
 	}
 }
 
-// makePrograms makes what replaces the program of this peer, and passes on what is for others.
-func (p *peer) makePrograms(context.Context) error {
-	l, err := p.newLinks()
+// upgrader is a full peer's side of an upgrade.
+type upgrader struct {
+	server *upgrade.Server // replaces the program of this peer, and passes on what is for others
+	prover trial.Prover    // keeps a new program if all is well
+}
+
+func newUpgrader(cp *controlPlane) (*upgrader, error) {
+	l, err := newPeerDialer(cp.base, cp.peerIdentity)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	path, err := trial.FindProgramPath(p.StateDir)
+	path, err := trial.FindProgramPath(cp.StateDir)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	turn := trial.Turn{Store: p.store, Self: p.record.Name, ListPeers: p.membership.ListPeers}
-	p.prover = trial.Prover{
-		StateDir: p.StateDir, Version: p.version, Turn: turn, Kept: &p.programKept,
-		CheckWell: p.checkWell, RenewPrograms: p.renewPrograms, Log: p.log,
+	turn := trial.Turn{Store: cp.store, Self: cp.record.Name, ListPeers: cp.membership.ListPeers}
+	prover := trial.Prover{
+		StateDir: cp.StateDir, Version: cp.version, Turn: turn, Kept: cp.programKept,
+		CheckWell: cp.checkWell, RenewPrograms: cp.renewPrograms, Log: cp.log,
 	}
-	p.programs = upgrade.NewServer(upgrade.ServerConfig{
-		Self: p.record.Name, Installation: upgrade.NewInstallation(path, DescribeProgram(p.version)), Tester: trial.Tester{StateDir: p.StateDir, Turn: turn},
-		UsedLevel: func() uint32 { return p.store.Status().FeatureLevel },
-		Listener:  p.port.Listener(link.Program), Dial: p.dialByName(l, link.Program),
+	server := upgrade.NewServer(upgrade.ServerConfig{
+		Self: cp.record.Name, Installation: upgrade.NewInstallation(path, DescribeProgram(cp.version)), Tester: trial.Tester{StateDir: cp.StateDir, Turn: turn},
+		UsedLevel: func() uint32 { return cp.store.Status().FeatureLevel },
+		Listener:  cp.port.Listener(link.Program), Dial: l.dialByName(cp.membership, link.Program),
 		User: func(r *http.Request) string {
 			if u, ok := genericapirequest.UserFrom(r.Context()); ok {
 				return u.GetName()
 			}
 			return ""
 		},
-		Log: p.log.With("component", "upgrade"),
+		Log: cp.log.With("component", "upgrade"),
 	})
-	return nil
+	return &upgrader{server: server, prover: prover}, nil
 }
 
 // checkWell returns why the peer does not do its work yet.
-func (n *node) checkWell() error {
-	if !n.replicaVerified() {
+func (a *clusterAccess) checkWell() error {
+	if !a.replicaVerified() {
 		return errors.New("its data are not known to be those of the mesh")
 	}
-	for part, reason := range ReadFailures(n.Config) {
+	for part, reason := range ReadFailures(a.Config) {
 		return fmt.Errorf("%s does not run: %s", part, reason)
 	}
-	if n.APIOnly() {
+	if a.APIOnly() {
 		return nil
 	}
-	node, err := n.informers.Core().V1().Nodes().Lister().Get(string(n.record.Name))
+	node, err := a.informers.Core().V1().Nodes().Lister().Get(string(a.record.Name))
 	if err != nil {
 		return fmt.Errorf("read own node: %w", err)
 	}
-	if node.Status.NodeInfo.KubeletVersion != n.version {
+	if node.Status.NodeInfo.KubeletVersion != a.version {
 		return errors.New("its kubelet has not reported")
 	}
 	for _, c := range node.Status.Conditions {
@@ -89,12 +94,12 @@ func (n *node) checkWell() error {
 
 // renewPrograms unpacks the small programs that come with this one, and has the guard, which is the
 // process pid, become that of them if it is another: after an upgrade. What it guards goes on.
-func (n *node) renewPrograms(ctx context.Context, pid int, upgraded bool) error {
+func (b *base) renewPrograms(ctx context.Context, pid int, upgraded bool) error {
 	if programs.IsCurrent(programs.Guard, fmt.Sprintf("/proc/%d/exe", pid)) {
 		if !upgraded {
 			return nil
 		}
-		e, err := config.NewEngine(n.Config, "", nil)
+		e, err := config.NewEngine(b.Config, "", nil)
 		if err != nil {
 			return err
 		}
@@ -104,13 +109,13 @@ func (n *node) renewPrograms(ctx context.Context, pid int, upgraded bool) error 
 	if err != nil {
 		return fmt.Errorf("find my own program: %w", err)
 	}
-	made, err := Prepare(ctx, n.Config, exe)
+	made, err := Prepare(ctx, b.Config, exe)
 	if err != nil {
 		return err
 	}
-	if err := made.Config.Save(filepath.Join(n.StateDir, datadir.GuardFile)); err != nil {
+	if err := made.Config.Save(filepath.Join(b.StateDir, datadir.GuardFile)); err != nil {
 		return err
 	}
-	n.log.InfoContext(ctx, "the guard is replaced by that of this program")
-	return guard.ReplaceGuard(ctx, n.StateDir, made.Guard)
+	b.log.InfoContext(ctx, "the guard is replaced by that of this program")
+	return guard.ReplaceGuard(ctx, b.StateDir, made.Guard)
 }

@@ -14,15 +14,15 @@ import (
 
 // publishSchedulerFile makes this peer's file the mesh's configuration, unless that has one. No
 // scheduler reads a file: pods would be placed by the luck of who holds the role.
-func (n *node) publishSchedulerFile(ctx context.Context) error {
-	text, err := config.ReadSchedulerFile(n.Config)
+func (a *clusterAccess) publishSchedulerFile(ctx context.Context) error {
+	text, err := config.ReadSchedulerFile(a.Config)
 	if err != nil { // it was spoilt after the command had checked it
-		n.log.ErrorContext(ctx, "scheduler's file is not read", "err", err)
+		a.log.ErrorContext(ctx, "scheduler's file is not read", "err", err)
 		<-ctx.Done()
 		return nil
 	}
-	parts.Retry(ctx, n.log, "publish the scheduler's configuration", func(ctx context.Context) error {
-		all := n.client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
+	parts.Retry(ctx, a.log, "publish the scheduler's configuration", func(ctx context.Context) error {
+		all := a.client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
 		m, err := all.Get(ctx, setting.SchedulerConfigMap, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			m, err = all.Create(ctx, &corev1.ConfigMap{
@@ -30,8 +30,8 @@ func (n *node) publishSchedulerFile(ctx context.Context) error {
 			}, metav1.CreateOptions{})
 		}
 		if err == nil && m.Data[setting.SchedulerConfigKey] != text {
-			n.log.WarnContext(ctx, "scheduler's file is not followed, the mesh has another configuration: edit that, or delete it and start again",
-				"file", n.SchedulerConfig, "configMap", m.Namespace+"/"+m.Name)
+			a.log.WarnContext(ctx, "scheduler's file is not followed, the mesh has another configuration: edit that, or delete it and start again",
+				"file", a.SchedulerConfig, "configMap", m.Namespace+"/"+m.Name)
 		}
 		return err
 	})

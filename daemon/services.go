@@ -8,9 +8,12 @@ import (
 	"net/netip"
 
 	"skein.dev/skein/internal/host/config"
+	"skein.dev/skein/internal/host/firewall"
+	"skein.dev/skein/link"
 	"skein.dev/skein/link/stage"
 	"skein.dev/skein/network"
 	"skein.dev/skein/network/ipvs"
+	"skein.dev/skein/network/lb"
 	"skein.dev/skein/network/nft"
 	"skein.dev/skein/network/userspace"
 	"skein.dev/skein/proxy"
@@ -33,35 +36,57 @@ func boundForwarded(limit int) func(c net.Conn, inside bool) (leave func()) {
 	}
 }
 
-// makeProxyBackend makes what the proxy writes services to. own are the addresses that the peer
+// newProxy makes the service proxy. The forwarder is nil if the kernel forwards services.
+func newProxy(ctx context.Context, c nodeConfig, datapath network.Datapath, wall *firewall.Keeper, hostPorts *lb.Feed) (*proxy.Proxy, *userspace.Forwarder, error) {
+	kit, err := c.newKits().makeKit(ctx, c.eventSource("proxy"), "system:kube-proxy")
+	if err != nil {
+		return nil, nil, err
+	}
+	own := c.record.Settings.DNSAddresses()
+	backend, forwarder, err := newProxyBackend(c.base, datapath.Proxy, own)
+	if err != nil {
+		return nil, nil, err
+	}
+	listen := func(ctx context.Context, port uint16) (net.Listener, error) {
+		return listenForStrangers(ctx, port, wall, c.clients)
+	}
+	p, err := proxy.New(proxy.Config{
+		Kit: kit, Backend: observedBackend{backend, wall}, Mode: string(datapath.Proxy), View: c.view, Own: own, Reserved: config.ListReserved(c.Config), Ports: hostPorts,
+		Listeners: func() map[lb.Port]bool { return listForeignListeners(forwarder, c.ingress) }, LinkedRanges: c.router.WatchRanges,
+		Listen: listen, Metrics: func(ctx context.Context) (net.Listener, error) { return listen(ctx, proxy.MetricsPort) },
+	})
+	return p, forwarder, err
+}
+
+// newProxyBackend makes what the proxy writes services to. own are the addresses that the peer
 // serves itself.
-func (n *node) makeProxyBackend(own []netip.Addr) (backend proxy.Backend, err error) {
-	table := nft.Config{Own: own, Ports: config.ListReserved(n.Config).Ports, Pods: n.ClusterCIDRs}
-	switch n.datapath.Proxy {
+func newProxyBackend(b *base, mode network.ProxyMode, own []netip.Addr) (backend proxy.Backend, forwarder *userspace.Forwarder, err error) {
+	table := nft.Config{Own: own, Ports: config.ListReserved(b.Config).Ports, Pods: b.ClusterCIDRs}
+	switch mode {
 	case network.ProxyIPVS:
-		backend, err = ipvs.New(ipvs.Config{Config: table, ClusterOnly: n.ProxyMode != network.ProxyIPVS})
+		backend, err = ipvs.New(ipvs.Config{Config: table, ClusterOnly: b.ProxyMode != network.ProxyIPVS})
 	case network.ProxyUserspace:
-		n.forwarder, err = userspace.New(userspace.Config{
-			Own: own, Ports: table.Ports, Pods: table.Pods, Services: n.ServiceCIDRs,
+		forwarder, err = userspace.New(userspace.Config{
+			Own: own, Ports: table.Ports, Pods: table.Pods, Services: b.ServiceCIDRs,
 			AdmitConnection: boundForwarded(maxForwarded), AdmitFlow: boundForwarded(maxForwarded),
 		})
-		backend = n.forwarder
+		backend = forwarder
 	default:
 		backend, err = nft.New(table)
 	}
-	return observedBackend{backend, n.firewall.Keeper}, err
+	return backend, forwarder, err
 }
 
 // listenForStrangers opens a port at which anybody may ask, within the bounds of the API's strangers.
-func (n *node) listenForStrangers(ctx context.Context, port uint16) (net.Listener, error) {
+func listenForStrangers(ctx context.Context, port uint16, wall *firewall.Keeper, clients *link.Clients) (net.Listener, error) {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", port))
 	if err != nil {
 		return nil, err
 	}
 	if port != proxy.HealthPort && port != proxy.MetricsPort { // a Service's healthCheckNodePort
-		l = n.firewall.Expose(l, port)
+		l = wall.Expose(l, port)
 	}
-	return n.clients.Limit(l), nil
+	return clients.Limit(l), nil
 }
 
 // runProxy runs the proxy after it has removed what other modes have left.

@@ -8,19 +8,14 @@ import (
 	"skein.dev/skein/api/mesh/v1alpha1"
 	"skein.dev/skein/apiserver/registry"
 	"skein.dev/skein/internal/storequota"
+	"skein.dev/skein/raftstore"
 )
 
-// newQuotaMeter returns the meter of p's store. The API server needs it before p has the informers
-// that it reads, which exist once p serves.
-func newQuotaMeter(p *peer) *storequota.Meter {
+// newQuotaMeter returns the meter of the store.
+func newQuotaMeter(store *raftstore.Store, late *latePeer) *storequota.Meter {
 	return &storequota.Meter{
-		Replica: p.store, PodPrefix: registry.StorePrefix(corev1.Resource("pods")),
-		ListMemory: func() []int64 {
-			if p.membership == nil {
-				return []int64{readOwnMemory()}
-			}
-			return append(listFullPeersMemory(p.membership.ListPeers(), p.informers.Core().V1().Nodes().Lister()), readOwnMemory())
-		},
+		Replica: store, PodPrefix: registry.StorePrefix(corev1.Resource("pods")),
+		ListMemory: func() []int64 { return append(late.listPeersMemory(), readOwnMemory()) },
 	}
 }
 

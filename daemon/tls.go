@@ -8,11 +8,10 @@ import (
 	"skein.dev/skein/internal/mesh/keys"
 )
 
-// toClients is the TLS configuration of a server of this peer whose clients
-// are others than peers.
-func (p *peer) toClients(use identity.Use) *tls.Config {
-	show := p.certs.PresentCertificate(use)
-	c := config.NewServerTLS(p.API)
+// newServingTLS returns the TLS configuration of a server of this peer whose clients are not peers.
+func newServingTLS(api APIConfig, certs *keys.Certificates, use identity.Use) *tls.Config {
+	show := certs.PresentCertificate(use)
+	c := config.NewServerTLS(api)
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return show() }
 	return c
 }

@@ -22,10 +22,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
-	"skein.dev/skein/api/metrics"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/engine"
-	"skein.dev/skein/guard"
 	"skein.dev/skein/identity"
 	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/datadir"
@@ -37,6 +35,7 @@ import (
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/link"
 	"skein.dev/skein/link/presence"
+	"skein.dev/skein/monitor"
 	"skein.dev/skein/network"
 )
 
@@ -49,83 +48,102 @@ import (
 // It holds one key, its own. What it may do is what its node may, and a little more to read
 // (role system:skein-worker).
 type worker struct {
-	node
+	*node
 
 	certs      *workers.Certificates
 	peers      *workers.FullPeers
 	forwarder  *workers.Forwarder
-	isVerified atomic.Bool // the informers have had all pods of this node that the mesh has
+	isVerified *atomic.Bool // the informers have had all pods of this node that the mesh has
 
+	recorder           *monitor.Recorder // of metrics; nil: they are not recorded
 	monitorDefinitions []cache.SharedIndexInformer
 }
 
 // runWorker runs the worker that r describes until ctx ends.
 func runWorker(ctx context.Context, c Config, r *datadir.Record, version string, log *slog.Logger) error {
-	config.AdoptSettings(&c, r.Settings)
-	w := &worker{node: node{
-		Config: c, record: r, own: datadir.NewOwn(c.DataDir, r), version: version, log: log, troubles: newTroubles(), failures: parts.NewFailures(c.StateDir),
-	}}
-	var err error
-	if w.certs, err = workers.LoadCertificates(config.DescribeMachine(c), w.listNodeAddresses()[0], log.With("component", "certificates")); err != nil {
-		return parts.Fatal(err)
-	}
-	if err := w.writeIncarnation(w.certs.Current().Cluster.Incarnation); err != nil {
+	b, err := newBase(c, r, version, log)
+	if err != nil {
 		return err
 	}
-	if w.sockets, err = guard.InheritedSockets(); err != nil {
+	certs, err := workers.LoadCertificates(b.machine, b.listNodeAddresses()[0], log.With("component", "certificates"))
+	if err != nil {
+		return parts.Fatal(err)
+	}
+	if err := b.writeIncarnation(certs.Current().Cluster.Incarnation); err != nil {
 		return err
 	}
 	log.InfoContext(ctx, "worker starts", "peer", r.Name, "version", version, "addresses", c.Addresses)
-	if err := w.makeParts(ctx); err != nil {
+	w, err := openWorker(ctx, b, certs)
+	if err != nil {
 		return err
 	}
-	go w.servePulse(ctx)
+	go b.servePulse(ctx, func() { w.peers.Peers() })
 	err = parts.Run(ctx, log, w.listParts())
 	if errors.Is(err, roster.ErrRemoved) {
-		return w.endRemovedPeer(ctx)
+		return b.endRemovedPeer(ctx)
 	}
 	return err
 }
 
-// makeParts makes all components; none runs yet.
-func (w *worker) makeParts(ctx context.Context) error {
-	var err error
-	if w.forwarder, err = workers.OpenForwarder(ctx, w.Port, w.log.With("component", "api")); err != nil {
-		return err
+// openWorker makes all components; none runs yet.
+func openWorker(ctx context.Context, b *base, certs *workers.Certificates) (*worker, error) {
+	forwarder, err := workers.OpenForwarder(ctx, b.Port, b.log.With("component", "api"))
+	if err != nil {
+		return nil, err
 	}
-	w.clients, w.feed = link.NewAPIClients(), &network.Feed{}
-	w.peers = workers.NewFullPeers(workers.FullPeersConfig{
-		Name: w.record.Name, Known: w.record.Seeds, TLS: w.certs.AsClient, Feed: w.feed, Save: w.saveSeeds,
-		Hello: presence.Hello{Boot: rand.Text(), Version: w.version, Authorities: w.certs.Current().HashAuthorities()},
-		Moved: w.forwarder.CloseExcept, Authorities: w.certs.CompareAuthorities, Log: w.log.With("component", "membership"),
+	feed, isVerified := &network.Feed{}, new(atomic.Bool)
+	peers := workers.NewFullPeers(workers.FullPeersConfig{
+		Name: b.record.Name, Known: b.record.Seeds, TLS: certs.AsClient, Feed: feed, Save: func(full []identity.PeerAddress) error { return saveSeeds(b.own, full) },
+		Hello: presence.Hello{Boot: rand.Text(), Version: b.version, Authorities: certs.Current().HashAuthorities()},
+		Moved: forwarder.CloseExcept, Authorities: certs.CompareAuthorities, Log: b.log.With("component", "membership"),
 	})
-	w.view, w.replicaVerified = w.peers, w.isVerified.Load
-	if w.client, err = kubernetes.NewForConfig(w.clientConfig("system:node:" + string(w.record.Name))); err != nil {
-		return err
+	clientConfig := func(component string) *rest.Config { return configureWorkerClient(b, certs, component) }
+	client, err := kubernetes.NewForConfig(clientConfig("system:node:" + string(b.record.Name)))
+	if err != nil {
+		return nil, err
 	}
-	w.informers = w.newInformers()
-	if w.policyInformers, err = w.newPolicyInformers(); err != nil {
-		return err
+	n, err := newWorkerNode(ctx, &clusterAccess{
+		base: b, clientConfig: clientConfig, client: client, informers: newWorkerInformers(client, string(b.record.Name)), replicaVerified: isVerified.Load,
+		view: peers, feed: feed, uplink: &roster.Uplink{}, clients: link.NewAPIClients(),
+	}, certs, peers)
+	if err != nil {
+		return nil, err
 	}
-	if w.nodeAPI, err = w.newNodeAPI(); err != nil {
-		return err
+	var recorder *monitor.Recorder
+	var definitions []cache.SharedIndexInformer
+	if b.History.Monitoring {
+		if recorder, definitions, err = newWorkerRecorder(ctx, n); err != nil {
+			return nil, err
+		}
 	}
-	if err := w.makeEngine(); err != nil {
-		return err
+	return &worker{node: n, certs: certs, peers: peers, forwarder: forwarder, isVerified: isVerified, recorder: recorder, monitorDefinitions: definitions}, nil
+}
+
+// newWorkerNode makes what runs pods on a worker.
+func newWorkerNode(ctx context.Context, a *clusterAccess, certs *workers.Certificates, peers *workers.FullPeers) (*node, error) {
+	policyInformers, err := newPolicyInformers(a)
+	if err != nil {
+		return nil, err
 	}
-	w.exchange, err = engine.NewExchange(engine.ExchangeConfig{
-		Engine: w.engine, Prefix: workers.ImagesPath, Peers: w.peers.ListAnswering, Dial: w.peers.DialByName, Log: w.log.With("component", "images"),
+	api, err := newWorkerNodeAPI(a, certs)
+	if err != nil {
+		return nil, err
+	}
+	e, err := config.NewEngine(a.Config, "", a.log.With("component", "engine"))
+	if err != nil {
+		return nil, err
+	}
+	exchange, err := engine.NewExchange(engine.ExchangeConfig{
+		Engine: e, Prefix: workers.ImagesPath, Peers: peers.ListAnswering, Dial: peers.DialByName, Log: a.log.With("component", "images"),
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := w.makeNode(ctx, w.newKits); err != nil {
-		return err
+	router, err := newWorkerRouter(ctx, a, peers)
+	if err != nil {
+		return nil, err
 	}
-	if err := w.makeRouter(ctx); err != nil {
-		return err
-	}
-	return w.makeMonitor(ctx)
+	return newNode(ctx, nodeConfig{clusterAccess: a, engine: e, exchange: exchange, router: router, nodeAPI: api, policyInformers: policyInformers})
 }
 
 // listParts returns all components in start order; they stop in reverse.
@@ -133,16 +151,16 @@ func (w *worker) listParts() []Part {
 	forward := func(ctx context.Context) error { return w.forwarder.Run(ctx, w.peers.FindHome) }
 	renew := func(ctx context.Context) error { return w.certs.Run(ctx, w.peers.SayAuthorities) }
 	all := []Part{
-		{Name: "api", Run: forward},                            // first: all others ask the API through it
-		{Name: "firewall", Run: w.firewall.run, Restart: true}, // before all that waits for the full peers
-		{Name: "membership", Run: w.peers.Run},                 // which full peer that is; ends the worker when the mesh has removed it
-		{Name: "certificates", Run: renew},                     // one that has expired opens nothing but its own renewal
-		{Name: "addresses", Run: w.followAddresses},            // ends the worker when the machine has moved
-		{Name: "informers", Run: w.runInformers},               // all components read from them
-		{Name: "verify", Run: w.verifyPods},                    // until then no pod is ended that the informers do not show
-		{Name: "guard", Run: w.keepGuard, Restart: true},       // it keeps this daemon, and is kept by it
+		{Name: "api", Run: forward},                                 // first: all others ask the API through it
+		{Name: "firewall", Run: w.firewall.keepOpen, Restart: true}, // before all that waits for the full peers
+		{Name: "membership", Run: w.peers.Run},                      // which full peer that is; ends the worker when the mesh has removed it
+		{Name: "certificates", Run: renew},                          // one that has expired opens nothing but its own renewal
+		{Name: "addresses", Run: w.followAddresses},                 // ends the worker when the machine has moved
+		{Name: "informers", Run: w.runInformers},                    // all components read from them
+		{Name: "verify", Run: w.verifyPods},                         // until then no pod is ended that the informers do not show
+		{Name: "guard", Run: w.keepGuard, Restart: true},            // it keeps this daemon, and is kept by it
 	}
-	all = append(all, w.nodeParts()...)
+	all = append(all, w.listNodeParts(w.recorder)...)
 	all = append(all,
 		Part{Name: "monitors", Run: w.watchMonitorDefinitions},                   // whether their kinds exist
 		Part{Name: "router", Run: w.router.Run, Restart: true},                   // packets for linked meshes
@@ -150,21 +168,18 @@ func (w *worker) listParts() []Part {
 		Part{Name: "ease", Run: heap.KeepSmall(w.log, func() {}), Restart: true}, // after the start: what that took goes back to the system
 		Part{Name: "goodbye", Run: w.sayGoodbye},                                 // while the full peers can still hear it
 	)
-	for i := range all {
-		all[i].Report, all[i].Note = w.troubles.reporterFor(all[i].Name), w.failures.ReporterFor(all[i].Name)
-	}
-	return all
+	return w.attachReporters(all)
 }
 
-// clientConfig returns the configuration of a client of the API. All act as the worker's node,
+// configureWorkerClient returns the configuration of a client of the API. All act as the worker's node,
 // whatever user the component is on a full peer.
-func (w *worker) clientConfig(component string) *rest.Config {
-	keys := config.DescribeMachine(w.Config).Keys()
+func configureWorkerClient(b *base, certs *workers.Certificates, component string) *rest.Config {
+	keys := b.machine.Keys()
 	return &rest.Config{
-		Host: workers.OwnAPI(w.Port), UserAgent: "skein/" + component, QPS: -1, WarningHandler: rest.NoWarnings{},
+		Host: workers.OwnAPI(b.Port), UserAgent: "skein/" + component, QPS: -1, WarningHandler: rest.NoWarnings{},
 		// client-go reads the file again when it has changed.
 		TLSClientConfig: rest.TLSClientConfig{
-			CAData: w.certs.Current().Authorities[identity.Serving], CertFile: keys.Path(identity.UseWorker), KeyFile: keys.Path(identity.UseWorker),
+			CAData: certs.Current().Authorities[identity.Serving], CertFile: keys.Path(identity.UseWorker), KeyFile: keys.Path(identity.UseWorker),
 		},
 		ContentConfig: rest.ContentConfig{
 			ContentType: "application/vnd.kubernetes.protobuf", AcceptContentTypes: "application/vnd.kubernetes.protobuf,application/json",
@@ -172,28 +187,20 @@ func (w *worker) clientConfig(component string) *rest.Config {
 	}
 }
 
-// newNodeAPI serves the node API with the worker's certificate, and asks a full peer for its clients' rights.
-func (w *worker) newNodeAPI() (nodeAPI, error) {
+// newWorkerNodeAPI serves the node API with the worker's certificate, and asks a full peer for its clients' rights.
+func newWorkerNodeAPI(a *clusterAccess, certs *workers.Certificates) (nodeAPI, error) {
 	authorize, err := nodeauth.Delegate(nodeauth.Config{
-		Node: string(w.record.Name), ClientCA: w.certs.Current().Authorities[identity.Clients], Client: w.client, Known: w.knowClient,
+		Node: string(a.record.Name), ClientCA: certs.Current().Authorities[identity.Clients], Client: a.client, Known: knowClients(a.clients),
 	})
 	return nodeAPI{authorize: authorize, serving: &tls.Config{
-		MinVersion: tls.VersionTLS12, ClientAuth: tls.RequestClientCert, ClientCAs: w.certs.NewPool(identity.Clients), GetCertificate: w.certs.PresentServer,
+		MinVersion: tls.VersionTLS12, ClientAuth: tls.RequestClientCert, ClientCAs: certs.NewPool(identity.Clients), GetCertificate: certs.PresentServer,
 	}}, err
 }
 
-// newKits returns the maker of a component's clients.
-func (w *worker) newKits() *kits {
-	return &kits{
-		peer: w.record.Name, config: w.clientConfig,
-		informers: w.informers, replicaVerified: w.replicaVerified, metrics: metrics.New(w.version), log: w.log,
-	}
-}
-
-// newInformers returns the informers of all components. Of pods and config maps they have
+// newWorkerInformers returns the informers of all components. Of pods and config maps they have
 // only what the worker may read: its own pods, and the cluster DNS's configuration.
-func (w *worker) newInformers() informers.SharedInformerFactory {
-	f := kubelet.Informers(w.client, string(w.record.Name))
+func newWorkerInformers(client kubernetes.Interface, node string) informers.SharedInformerFactory {
+	f := kubelet.Informers(client, node)
 	f.InformerFor(&corev1.ConfigMap{}, func(c kubernetes.Interface, resync time.Duration) cache.SharedIndexInformer {
 		return coreinformers.NewFilteredConfigMapInformer(c, dnsConfigNamespace, resync, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc},
 			func(o *metav1.ListOptions) {
@@ -205,15 +212,15 @@ func (w *worker) newInformers() informers.SharedInformerFactory {
 
 // newPolicyInformers returns the informers for NetworkPolicies. Of the pods of other nodes a
 // worker sees labels and addresses.
-func (w *worker) newPolicyInformers() (informers.SharedInformerFactory, error) {
-	cfg := w.clientConfig("system:skein-policies")
+func newPolicyInformers(a *clusterAccess) (informers.SharedInformerFactory, error) {
+	cfg := a.clientConfig("system:skein-policies")
 	cfg.Host += identity.WorkerPath
 	cfg.ContentConfig = rest.ContentConfig{ContentType: runtime.ContentTypeJSON}
 	reduced, err := kubernetes.NewForConfig(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("make client for the pods of all nodes: %w", err)
 	}
-	f := informers.NewSharedInformerFactory(w.client, 0)
+	f := informers.NewSharedInformerFactory(a.client, 0)
 	f.InformerFor(&corev1.Pod{}, func(_ kubernetes.Interface, resync time.Duration) cache.SharedIndexInformer {
 		return coreinformers.NewPodInformer(reduced, metav1.NamespaceAll, resync, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
 	})
@@ -255,8 +262,8 @@ func (w *worker) verifyPods(ctx context.Context) error {
 }
 
 // saveSeeds keeps where the full peers are for the next start.
-func (w *worker) saveSeeds(full []identity.PeerAddress) error {
-	return w.own.Change(func(r *datadir.Record) bool {
+func saveSeeds(own *datadir.Own, full []identity.PeerAddress) error {
+	return own.Change(func(r *datadir.Record) bool {
 		differs := !slices.Equal(full, r.Seeds)
 		r.Seeds = full
 		return differs
@@ -268,11 +275,4 @@ func (w *worker) sayGoodbye(ctx context.Context) error {
 	<-ctx.Done()
 	w.peers.SayBye()
 	return nil
-}
-
-// servePulse answers the guard's liveness checks: a daemon in a deadlock does not answer.
-func (w *worker) servePulse(ctx context.Context) {
-	if err := guard.ServePulse(ctx, w.StateDir, func() { w.peers.Peers() }); err != nil {
-		w.log.WarnContext(ctx, "the guard cannot ask whether this daemon lives", "err", err)
-	}
 }
