@@ -14,19 +14,20 @@ import (
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/teardown"
+	"skein.dev/skein/internal/lib/backoff"
 	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/internal/setaside"
 )
 
-// setAsidePeriod is the time between two looks at what was set aside.
+// setAsidePeriod is the longest time between two looks at what was set aside.
 const setAsidePeriod = 30 * time.Second
 
 // setAsidePart names the stores and keys that were set aside in a condition of the Node, and deletes
 // them when their time is over.
 func setAsidePart(n *node) Part {
 	return Part{Name: "set-aside", Run: func(ctx context.Context) error {
-		keeper := setaside.New(n.DataDir)
-		for wait := time.Second; sleep.For(ctx, wait) == nil; wait = min(2*wait, setAsidePeriod) {
+		keeper, pauses := setaside.New(n.DataDir), backoff.New(time.Second, setAsidePeriod)
+		for wait := pauses.Next(); sleep.For(ctx, wait) == nil; wait = pauses.Next() {
 			lowDisk := isDiskLow(filepath.Join(n.DataDir, datadir.RaftDir))
 			if keeper.Look() && isHealthyMember(ctx, n) {
 				deleted, err := keeper.Expire(wait, lowDisk)

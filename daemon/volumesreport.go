@@ -13,22 +13,22 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/api/status"
 	"skein.dev/skein/internal/host/config"
 	"skein.dev/skein/internal/host/teardown"
+	"skein.dev/skein/internal/lib/backoff"
 	"skein.dev/skein/internal/mesh/roster"
 	"skein.dev/skein/localdisk"
 )
 
-// orphansPeriod is the time between two looks for volumes that no object names.
+// orphansPeriod is the longest time between two looks for volumes that no object names.
 const orphansPeriod = 30 * time.Second
 
 // orphansPart keeps the conditions of the Node up to date that name such volumes, and that warn
 // of a disk that thin volumes fill.
 func orphansPart(n *node) Part {
 	return Part{Name: "orphans", Run: func(ctx context.Context) error {
-		for wait := time.Second; sleep.For(ctx, wait) == nil; wait = min(2*wait, orphansPeriod) {
+		for pauses := backoff.New(time.Second, orphansPeriod); pauses.Wait(ctx) == nil; {
 			if err := errors.Join(writeOrphans(ctx, n), writeThinSpace(ctx, n)); err != nil {
 				n.log.DebugContext(ctx, "cannot tell of the volumes yet", "err", err)
 			}
