@@ -4,6 +4,10 @@ import (
 	"strings"
 	"testing"
 
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/kubernetes/fake"
+	clienttesting "k8s.io/client-go/testing"
+
 	"skein.dev/skein/api/member"
 	"skein.dev/skein/api/status"
 )
@@ -27,5 +31,20 @@ func TestAFullPeerThatTheMeshNeedsStaysOne(t *testing.T) {
 		if (err == nil) != (row.want == "") || err != nil && !strings.Contains(err.Error(), row.want) {
 			t.Errorf("%s: %v; want %q", row.rule, err, row.want)
 		}
+	}
+}
+
+func TestADemotionSeesAVolumeThatIsMadeWhileItAsksTheCluster(t *testing.T) {
+	client, onDisk := fake.NewClientset(), ""
+	check := func() error { return checkNoVolumes(t.Context(), client, "a", func() string { return onDisk }) }
+	if err := check(); err != nil {
+		t.Errorf("without volumes: %v", err)
+	}
+	client.PrependReactor("list", "persistentvolumes", func(clienttesting.Action) (bool, runtime.Object, error) {
+		onDisk = "1 in /volumes"
+		return false, nil, nil
+	})
+	if err := check(); err == nil || !strings.Contains(err.Error(), "1 in /volumes") {
+		t.Errorf("got %v, want a refusal that names the volume", err)
 	}
 }

@@ -53,3 +53,17 @@ func TestTheOnlyVoterWithoutItsDataNamesThePeerThatHasACopy(t *testing.T) {
 		t.Errorf("got the advice %q, want to recover on the other peer", advice)
 	}
 }
+
+func TestSavingSeedsKeepsTheNextServerUntilTheReplicaIsVerified(t *testing.T) {
+	p := newMember(t, &datadir.Record{Name: "a", ServerID: "old", Next: "new"})
+	own, other := &v1alpha1.Peer{Spec: v1alpha1.PeerSpec{ServerID: "old"}}, &v1alpha1.Peer{Spec: v1alpha1.PeerSpec{Addresses: []string{"127.0.0.2"}}}
+	own.Name, other.Name = "a", "b"
+	for _, verified := range []bool{false, true} {
+		if err := p.SaveSeeds([]*v1alpha1.Peer{own, other}, func() bool { return verified }); err != nil {
+			t.Fatal(err)
+		}
+		if r := p.Own.Read(); (r.Next == "") != verified || len(r.Seeds) != 1 {
+			t.Errorf("verified %t: the next server is %q, the seeds are %v", verified, r.Next, r.Seeds)
+		}
+	}
+}

@@ -1,7 +1,10 @@
 package roster
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -10,7 +13,10 @@ import (
 	"k8s.io/client-go/rest"
 
 	"skein.dev/skein/api/member"
+	"skein.dev/skein/api/member/membertest"
 	"skein.dev/skein/api/mesh/v1alpha1"
+	"skein.dev/skein/gossip"
+	"skein.dev/skein/network"
 	"skein.dev/skein/raftstore/storetest"
 )
 
@@ -88,4 +94,40 @@ func TestAPeerLeavesOnlyWhenItsRecordSaysSoOrHasGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("its record has gone", true)
+}
+
+// silentGossip is a view that takes no records.
+type silentGossip struct{ *membertest.View }
+
+func (silentGossip) SetRecords([]gossip.Member) {}
+
+// The port outlives the roster's loop, and the gate admits a peer that it cannot look up.
+func TestTheGateStillLooksUpPeersAfterTheRosterHasStopped(t *testing.T) {
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if err := json.NewEncoder(w).Encode(v1alpha1.PeerList{}); err != nil {
+			t.Error(err)
+		}
+	}))
+	defer api.Close()
+	client, err := NewClient(&rest.Config{Host: api.URL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	store := storetest.New(t)
+	m := New(Config{
+		Store: store, Client: client, Gossip: silentGossip{&membertest.View{}}, Gate: NewGate(nil), Network: &network.Feed{},
+		Save: func([]*v1alpha1.Peer) error { return nil }, Log: slog.New(slog.DiscardHandler),
+	})
+	own := &v1alpha1.Peer{ObjectMeta: metav1.ObjectMeta{Name: "p1"}, Spec: v1alpha1.PeerSpec{ServerID: string(store.ServerID()), Addresses: []string{"127.0.0.1"}}}
+	if err := m.records.GetStore().Add(own); err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	m.publishRecords(ctx)
+	stop()
+	// The lookup may time out on a busy machine, but must not be canceled.
+	if _, err := m.config.Gate.known.Load().lookUp("removed"); errors.Is(err, context.Canceled) {
+		t.Errorf("the gate would admit a removed peer: %v", err)
+	}
 }
