@@ -128,17 +128,17 @@ func listSnapshotExamples() map[string]string {
   skein snapshot save /backups/$(date +%F) --recipient age1...    # nightly, on a peer that cannot open it
   skein snapshot save - --recipient age1... | ssh store 'cat > backup'`,
 		"snapshot schedule": `  skein snapshot schedule --every 6h --to /var/backups --key-file backup.key
-  skein snapshot schedule --cron "30 3 * * *" --to s3://backups/mesh --endpoint https://minio.example.com:9000 --keep 30 --recipient age1...
+  skein snapshot schedule --cron "30 3 * * *" --to s3://backups/prod --endpoint https://minio.example.com:9000 --keep 30 --recipient age1...
   skein snapshot schedule                     # the last ones, the next one, and what went wrong
   skein snapshot schedule --off`,
 		"snapshot list": `  skein snapshot list
-  skein snapshot list s3://backups/mesh --endpoint https://minio.example.com:9000`,
+  skein snapshot list s3://backups/prod --endpoint https://minio.example.com:9000`,
 		"snapshot show": `  skein snapshot show backup --key-file backup.key`,
 		"snapshot diff": `  skein snapshot diff backup --key-file backup.key                 # since then
   skein snapshot diff monday tuesday --key-file backup.key -n shop --kind deploy,configmap`,
 		"snapshot undo": `  skein snapshot undo deployment/web --to 3m
   skein snapshot undo namespace/shop --from backup --key-file backup.key
-  skein snapshot undo configmap/settings -n shop --from s3://backups/mesh/NAME --key-file backup.key --dry-run`,
+  skein snapshot undo configmap/settings -n shop --from s3://backups/prod/NAME --key-file backup.key --dry-run`,
 		"snapshot restore": `  skein snapshot restore backup --key-file backup.key --detach`,
 	}
 }

@@ -22,7 +22,7 @@ func printMesh(w io.Writer, m *status.Mesh, now time.Time) error {
 	if voters := countVoters(m.Machines()); !m.Quorum || voters > 1 && m.Tolerates == 0 {
 		mark = "WARNING: " // of the mesh; the peers' troubles stand below
 	}
-	if _, err := fmt.Fprintf(w, "mesh %.8s: %s%s\n\n", cmp.Or(m.Cluster, "unknown"), mark, m.Outlook); err != nil {
+	if _, err := fmt.Fprintf(w, "cluster %.8s: %s%s\n\n", cmp.Or(m.Cluster, "unknown"), mark, m.Outlook); err != nil {
 		return err
 	}
 	version, same := commonVersion(m.Peers)

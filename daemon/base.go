@@ -62,7 +62,7 @@ func (b *base) attachReporters(all []Part) []Part {
 // servePulse answers the guard's liveness checks. Each calls takeLocks, so a daemon in a deadlock does not answer.
 func (b *base) servePulse(ctx context.Context, takeLocks func()) {
 	if err := guard.ServePulse(ctx, b.StateDir, takeLocks); err != nil {
-		b.log.WarnContext(ctx, "the guard cannot ask whether this daemon lives", "err", err)
+		b.log.WarnContext(ctx, "cannot serve the guard's liveness checks", "err", err)
 	}
 }
 
@@ -109,7 +109,7 @@ func (b *base) endRemovedPeer(ctx context.Context) error {
 		left := leave.HasLeftByItself(b.DataDir)
 		b.failures.ReporterFor("membership")(fmt.Errorf("%w, so it stops its pods", roster.ErrRemoved)) // for who has started it
 		if err := teardown.StopRemovedPods(ctx, config.ForTeardown(b.Config)); err != nil {
-			b.log.DebugContext(ctx, "not all containers have stopped in order", "err", err)
+			b.log.DebugContext(ctx, "some containers did not stop gracefully", "err", err)
 		}
 		if left && ctx.Err() != nil { // `skein leave` has stopped the daemon, and goes on with them
 			return datadir.ExplainGone(&datadir.Farewell{Since: f.Since}, b.record.Name)
@@ -117,11 +117,11 @@ func (b *base) endRemovedPeer(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), parts.EndWithin)
 		defer cancel()
 		if err := cgroups.Kill(ctx, filepath.Join(b.CgroupParent, "kubepods")); err != nil {
-			return fmt.Errorf("end the pods of a peer that was removed: %w", err)
+			return fmt.Errorf("kill the pods of a removed peer: %w", err)
 		}
 	}
 	if err := datadir.WriteFarewell(b.DataDir, f); err != nil {
-		b.log.WarnContext(ctx, "the next start has to ask again whether this is a peer", "err", err)
+		b.log.WarnContext(ctx, "cannot record the removal, the next start will check the membership again", "err", err)
 	}
 	return datadir.ExplainGone(f, b.record.Name)
 }

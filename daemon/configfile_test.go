@@ -72,8 +72,8 @@ func TestAKeyWithoutAValueUndoesTheSavedOneUnlessThatIsFixed(t *testing.T) {
 func TestAllMistakesOfAConfigurationAreNamedAtOnce(t *testing.T) {
 	_, err := loadTexts(t, "node-name: a\ndataDir: /d\nnonsuch: 1\nport: many\nzone: {a: b}")
 	for _, want := range []string{
-		`config.yaml: line 1: no setting is called "node-name" (use name)`, `line 2: no setting is called "dataDir" (use data-dir)`,
-		`line 3: no setting is called "nonsuch"`, `line 4: invalid argument "many"`, "line 5: zone: want a value or a list",
+		`config.yaml: line 1: unknown setting "node-name" (use name)`, `line 2: unknown setting "dataDir" (use data-dir)`,
+		`line 3: unknown setting "nonsuch"`, `line 4: invalid argument "many"`, "line 5: zone: want a value or a list",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)

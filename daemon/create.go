@@ -113,7 +113,7 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 		return err
 	}
 	if err := atomicfile.WriteSynced(unfinished, nil, 0o600); err != nil {
-		return fmt.Errorf("begin to restore: %w", err)
+		return fmt.Errorf("start the restore: %w", err)
 	}
 	defer func() {
 		if err != nil {
@@ -137,7 +137,7 @@ func CreateFrom(ctx context.Context, c Config, b *Backup, state io.Reader, now t
 		return err
 	}
 	if err := atomicfile.Remove(unfinished); err != nil {
-		return fmt.Errorf("finish the restored peer: %w", err)
+		return fmt.Errorf("finish the restore: %w", err)
 	}
 	return nil
 }

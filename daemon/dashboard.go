@@ -20,7 +20,7 @@ func serveBrowsers(api http.Handler, withDashboard bool) http.Handler {
 func refuseBrowsers(authorize func(*http.Request) error) func(*http.Request) error {
 	return func(r *http.Request) error {
 		if dashboard.IsBrowserWithCertificate(r) {
-			return errors.New("a browser's client certificate does not count here: ask through the API")
+			return errors.New("a browser's client certificate is not accepted here: send the request through the API server")
 		}
 		return authorize(r)
 	}

@@ -61,8 +61,8 @@ func (c nodeConfig) replaceEngine(ctx context.Context) {
 		return
 	}
 	if _, err := guard.Ask(ctx, c.StateDir, guard.ReplaceEngine); err != nil {
-		c.log.WarnContext(ctx, "containerd does not answer and cannot be replaced", "err", err)
+		c.log.WarnContext(ctx, "containerd is not responding and cannot be restarted", "err", err)
 		return
 	}
-	c.log.ErrorContext(ctx, "containerd hangs and is replaced")
+	c.log.ErrorContext(ctx, "containerd is not responding, restarting it")
 }

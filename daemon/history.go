@@ -43,7 +43,7 @@ func (d nodeAPIDialer) dialNodeAPI(ctx context.Context, network, address string)
 	}
 	machine := member.Find(d.view.Peers(), name)
 	if machine == nil || len(machine.Addresses) == 0 {
-		return nil, fmt.Errorf("no peer is called %s", name)
+		return nil, fmt.Errorf("unknown peer %s", name)
 	}
 	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 3 * time.Second}, Config: asClient(d.certs, identity.UseKubeletClient)}
 	dialer.Config.RootCAs = d.certs.Keyring.Trusted(identity.Serving).Pool()

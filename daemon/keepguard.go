@@ -37,7 +37,7 @@ func (b *base) keepGuard(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		b.log.WarnContext(ctx, "the guard had ended and was started again", "pid", cmd.Process.Pid)
+		b.log.WarnContext(ctx, "the guard had exited, restarted it", "pid", cmd.Process.Pid)
 		go func() { _ = cmd.Wait() }() // it outlives this daemon, or is reaped
 		return nil
 	})

@@ -50,7 +50,7 @@ func serveRoleMetrics(ctx context.Context, cp *controlPlane, r *roles) error {
 func serveComponent(ctx context.Context, cp *controlPlane, port int, figures http.Handler) {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", net.JoinHostPort("", strconv.Itoa(port)))
 	if err != nil {
-		cp.log.WarnContext(ctx, "monitoring does not find a component on this peer", "err", err)
+		cp.log.WarnContext(ctx, "cannot open a component's metrics port", "err", err)
 		return
 	}
 	cfg := newServingTLS(cp.API, cp.certs, identity.UseAPIServer)
@@ -62,6 +62,6 @@ func serveComponent(ctx context.Context, cp *controlPlane, port int, figures htt
 	mux.Handle("GET /metrics", server.RequireAuthorized(auth.authorizePath, figures))
 	mux.Handle("GET /metrics/slis", server.RequireAuthorized(auth.authorizePath, metrics.NewSLIHandler()))
 	if err := metrics.Serve(ctx, tls.NewListener(cp.clients.Limit(l), cfg), mux); err != nil {
-		cp.log.WarnContext(ctx, "monitoring no longer finds a component on this peer", "err", err)
+		cp.log.WarnContext(ctx, "stopped serving a component's metrics", "err", err)
 	}
 }

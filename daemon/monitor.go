@@ -74,7 +74,7 @@ func authorizeQuery(r *http.Request, namespace string, allow allowFunc) error {
 		return nil
 	}
 	if namespace == "" {
-		return fmt.Errorf("user %q may not list pods.metrics.k8s.io in all namespaces; the series of one are below /prometheus/namespaces/NAME", u.GetName())
+		return fmt.Errorf("user %q may not list pods.metrics.k8s.io in all namespaces; query one namespace under /prometheus/namespaces/NAME", u.GetName())
 	}
 	return fmt.Errorf("user %q may not list pods.metrics.k8s.io in the namespace %q", u.GetName(), namespace)
 }

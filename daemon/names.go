@@ -249,7 +249,7 @@ func AnswerNames(ctx context.Context, dataDir string, w io.Writer) error {
 	if err := json.Unmarshal(raw, &n); err != nil {
 		return fmt.Errorf("decode names: %w", err)
 	}
-	log.InfoContext(ctx, "standby answers DNS while the daemon is away", "services", len(n.Services))
+	log.InfoContext(ctx, "standby serves DNS while the daemon is down", "services", len(n.Services))
 	return n.serveDNS(ctx, dnsaddon.Config{
 		Kit:    component.Kit{Peer: r.Name, Log: log.With("component", "standby")},
 		Domain: r.Settings.ClusterDomain, Addresses: r.Settings.DNSAddresses(), PodRanges: r.Settings.ClusterCIDRs, Given: given,

@@ -251,7 +251,7 @@ func (n *node) proxyVIP(vip netip.Addr) {
 func (b *base) loadCredentialProviders(ctx context.Context) []credentials.Plugin {
 	plugins, err := credentials.ReadPlugins(b.CredentialConfig, b.CredentialBinDir)
 	if err != nil {
-		b.log.ErrorContext(ctx, "no credential provider is asked for logins to registries", "err", err)
+		b.log.ErrorContext(ctx, "cannot load the image credential providers", "err", err)
 	}
 	return plugins
 }

@@ -69,10 +69,10 @@ func newUpgrader(cp *controlPlane) (*upgrader, error) {
 // checkWell returns why the peer does not do its work yet.
 func (a *clusterAccess) checkWell() error {
 	if !a.replicaVerified() {
-		return errors.New("its data are not known to be those of the mesh")
+		return errors.New("its data are not yet verified against the cluster")
 	}
 	for part, reason := range ReadFailures(a.Config) {
-		return fmt.Errorf("%s does not run: %s", part, reason)
+		return fmt.Errorf("%s is not running: %s", part, reason)
 	}
 	if a.APIOnly() {
 		return nil
@@ -107,7 +107,7 @@ func (b *base) renewPrograms(ctx context.Context, pid int, upgraded bool) error 
 	}
 	exe, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find my own program: %w", err)
+		return fmt.Errorf("find the running binary: %w", err)
 	}
 	made, err := Prepare(ctx, b.Config, exe)
 	if err != nil {
@@ -116,6 +116,6 @@ func (b *base) renewPrograms(ctx context.Context, pid int, upgraded bool) error 
 	if err := made.Config.Save(filepath.Join(b.StateDir, datadir.GuardFile)); err != nil {
 		return err
 	}
-	b.log.InfoContext(ctx, "the guard is replaced by that of this program")
+	b.log.InfoContext(ctx, "replacing the guard with this version's")
 	return guard.ReplaceGuard(ctx, b.StateDir, made.Guard)
 }

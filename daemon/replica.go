@@ -73,7 +73,7 @@ func openReplica(ctx context.Context, b *base, id *peerIdentity, clients *link.C
 		Foreign: map[string]func(context.Context, net.Conn) error{clusterset.Protocol: late.admitLink},
 	})
 	if errors.Is(err, link.ErrPortInUse) {
-		return nil, parts.Fatal(hint.Add(err, "stop what uses it"))
+		return nil, parts.Fatal(hint.Add(err, "stop the process that uses the port"))
 	}
 	if err != nil {
 		return nil, err

@@ -17,7 +17,7 @@ import (
 func (a *clusterAccess) publishSchedulerFile(ctx context.Context) error {
 	text, err := config.ReadSchedulerFile(a.Config)
 	if err != nil { // it was spoilt after the command had checked it
-		a.log.ErrorContext(ctx, "scheduler's file is not read", "err", err)
+		a.log.ErrorContext(ctx, "cannot read the scheduler configuration", "err", err)
 		<-ctx.Done()
 		return nil
 	}
@@ -30,7 +30,7 @@ func (a *clusterAccess) publishSchedulerFile(ctx context.Context) error {
 			}, metav1.CreateOptions{})
 		}
 		if err == nil && m.Data[setting.SchedulerConfigKey] != text {
-			a.log.WarnContext(ctx, "scheduler's file is not followed, the mesh has another configuration: edit that, or delete it and start again",
+			a.log.WarnContext(ctx, "ignoring the scheduler configuration file, the cluster has a different one: edit the ConfigMap, or delete it and restart",
 				"file", a.SchedulerConfig, "configMap", m.Namespace+"/"+m.Name)
 		}
 		return err

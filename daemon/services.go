@@ -92,7 +92,7 @@ func listenForStrangers(ctx context.Context, port uint16, wall *firewall.Keeper,
 // runProxy runs the proxy after it has removed what other modes have left.
 func (n *node) runProxy(ctx context.Context) error {
 	if err := cleanOtherProxyModes(ctx, n.datapath); err != nil {
-		n.log.WarnContext(ctx, "removing what another proxy mode has left failed", "err", err)
+		n.log.WarnContext(ctx, "cannot remove the rules of another proxy mode", "err", err)
 	}
 	if n.forwarder == nil {
 		return n.proxy.Run(ctx)

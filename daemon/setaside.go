@@ -32,14 +32,14 @@ func setAsidePart(n *node) Part {
 			if keeper.Look() && isHealthyMember(ctx, n) {
 				deleted, err := keeper.Expire(wait, lowDisk)
 				if len(deleted) > 0 {
-					n.log.InfoContext(ctx, "what was set aside is deleted: its time is over", "folders", deleted)
+					n.log.InfoContext(ctx, "deleted expired set-aside data", "folders", deleted)
 				}
 				if err != nil {
-					n.log.DebugContext(ctx, "what was set aside stays past its time", "err", err)
+					n.log.DebugContext(ctx, "cannot delete expired set-aside data", "err", err)
 				}
 			}
 			if err := writeOwnCondition(ctx, n, describeSetAside(keeper.Describe(lowDisk), n.DataDir, time.Now())); err != nil {
-				n.log.DebugContext(ctx, "cannot tell of what was set aside yet", "err", err)
+				n.log.DebugContext(ctx, "cannot report set-aside data yet", "err", err)
 			}
 		}
 		return nil

@@ -50,7 +50,7 @@ func TestANodeWhoseKubeletDoesNotRunIsNotReady(t *testing.T) {
 	parts := newTroubles()
 	report := parts.reporterFor("kubelet")
 	report(errors.New("port 10250 is in use"))
-	if told, not := notReady(parts.nodeConditions(time.Now())); !not || told != "the kubelet does not run: port 10250 is in use" {
+	if told, not := notReady(parts.nodeConditions(time.Now())); !not || told != "the kubelet is not running: port 10250 is in use" {
 		t.Errorf("a node that runs no pods says %q, not Ready: %t", told, not)
 	}
 	report(nil)

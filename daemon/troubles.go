@@ -62,7 +62,7 @@ func (t *troubles) reporterFor(part string) func(error) {
 func (t *troubles) nodeConditions(now time.Time) []corev1.NodeCondition {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	components := corev1.NodeCondition{Type: partsFailing, Status: corev1.ConditionFalse, Reason: "PartsRun", Message: "all parts of the peer run"}
+	components := corev1.NodeCondition{Type: partsFailing, Status: corev1.ConditionFalse, Reason: "PartsRun", Message: "all components of the peer are running"}
 	var words []string
 	for _, name := range slices.Sorted(maps.Keys(t.failing)) {
 		if name != unusedFiles {
@@ -72,7 +72,7 @@ func (t *troubles) nodeConditions(now time.Time) []corev1.NodeCondition {
 	if len(words) > 0 {
 		components.Status, components.Reason, components.Message = corev1.ConditionTrue, "PartFails", strings.Join(words, "; ")
 	}
-	network := corev1.NodeCondition{Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: "NetworkRuns", Message: "pods can be connected"}
+	network := corev1.NodeCondition{Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: "NetworkRuns", Message: "the pod network is ready"}
 	if err := t.failing["network"]; err != nil {
 		network.Status, network.Reason, network.Message = corev1.ConditionTrue, "NetworkFails", parts.FirstLine(err)
 	}
@@ -83,7 +83,7 @@ func (t *troubles) nodeConditions(now time.Time) []corev1.NodeCondition {
 	all := []corev1.NodeCondition{components, network, files}
 	if err := t.failing["kubelet"]; err != nil { // it cannot say so itself; once it runs, it says that it does
 		all = append(all, corev1.NodeCondition{
-			Type: corev1.NodeReady, Status: corev1.ConditionFalse, Reason: "KubeletNotReady", Message: "the kubelet does not run: " + parts.FirstLine(err),
+			Type: corev1.NodeReady, Status: corev1.ConditionFalse, Reason: "KubeletNotReady", Message: "the kubelet is not running: " + parts.FirstLine(err),
 		})
 	}
 	for i := range all {

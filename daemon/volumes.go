@@ -56,6 +56,6 @@ func relieveDisk(ctx context.Context, p *localdisk.Provisioner, log *slog.Logger
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	if err := p.RelieveDisk(ctx); err != nil {
-		log.DebugContext(ctx, "volumes of deleted claims not given up", "err", err)
+		log.DebugContext(ctx, "cannot release the volumes of deleted claims", "err", err)
 	}
 }

@@ -30,7 +30,7 @@ func orphansPart(n *node) Part {
 	return Part{Name: "orphans", Run: func(ctx context.Context) error {
 		for pauses := backoff.New(time.Second, orphansPeriod); pauses.Wait(ctx) == nil; {
 			if err := errors.Join(writeOrphans(ctx, n), writeThinSpace(ctx, n)); err != nil {
-				n.log.DebugContext(ctx, "cannot tell of the volumes yet", "err", err)
+				n.log.DebugContext(ctx, "cannot report the volume conditions yet", "err", err)
 			}
 		}
 		return nil
@@ -61,12 +61,12 @@ func describeThinSpace(s localdisk.ThinSpace, dir string, now time.Time) corev1.
 	}
 	switch {
 	case s.Room >= min(s.Wanted, s.Capacity/10):
-		c.Status, c.Reason, c.Message = corev1.ConditionFalse, "VolumesHaveRoom", "the disk has room for its thin volumes"
+		c.Status, c.Reason, c.Message = corev1.ConditionFalse, "VolumesHaveRoom", "the disk has enough space for its thin volumes"
 	case s.Room < min(s.Capacity/100, 256<<20):
-		c.Reason, c.Message = status.VolumesFull, fmt.Sprintf("the disk of %s has no room left for thin volumes: their pods cannot write more", dir)
+		c.Reason, c.Message = status.VolumesFull, fmt.Sprintf("the disk of %s has no space left for thin volumes: their pods' writes fail", dir)
 	default:
 		c.Reason = "VolumesNearlyFull"
-		c.Message = fmt.Sprintf("the disk of %s has less than %d GiB left for thin volumes: make room before their pods' writes fail (docs/guides/storage.md)", dir, s.Room>>30+1)
+		c.Message = fmt.Sprintf("the disk of %s has less than %d GiB left for thin volumes: free some space before their pods' writes fail (docs/guides/storage.md)", dir, s.Room>>30+1)
 	}
 	return c
 }

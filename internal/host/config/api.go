@@ -52,19 +52,19 @@ func defaultAPIConfig() APIConfig {
 func (c *APIConfig) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.AdmissionFile, "admission-control-config-file", c.AdmissionFile, "file with the configuration of admission plugins (PodSecurity, ResourceQuota, EventRateLimit, webhooks)")
 	fs.StringSliceVar(&c.EnablePlugins, "enable-admission-plugins", c.EnablePlugins,
-		"admission plugins to run beside the default ones: AlwaysPullImages, DenyServiceExternalIPs, EventRateLimit (give it to every peer)")
-	fs.StringSliceVar(&c.DisablePlugins, "disable-admission-plugins", c.DisablePlugins, "admission plugins not to run, of the default ones (give it to every peer)")
+		"admission plugins to enable in addition to the default ones: AlwaysPullImages, DenyServiceExternalIPs, EventRateLimit (set it on every peer)")
+	fs.StringSliceVar(&c.DisablePlugins, "disable-admission-plugins", c.DisablePlugins, "default admission plugins to disable (set it on every peer)")
 	fs.StringVar(&c.EncryptionFile, "encryption-provider-config", c.EncryptionFile,
-		"file that says how resources are encrypted in the store, the same on all peers (default: secrets, by the mesh's own key)")
-	fs.IntVar(&c.MaxReads, "max-requests-inflight", c.MaxReads, "read requests that are worked on at the same time")
-	fs.IntVar(&c.MaxWrites, "max-mutating-requests-inflight", c.MaxWrites, "write requests that are worked on at the same time")
-	fs.DurationVar(&c.RequestTimeout, "request-timeout", c.RequestTimeout, "how long a request may take that is no watch or stream")
-	fs.DurationVar(&c.ShutdownDelay, "shutdown-delay-duration", c.ShutdownDelay, "how long the API goes on, no longer ready, before it stops")
-	fs.Float64Var(&c.GoawayChance, "goaway-chance", c.GoawayChance, "share of requests, up to 0.02, whose client is told to connect anew")
-	fs.StringSliceVar(&c.HSTS, "strict-transport-security-directives", c.HSTS, "directives of the header Strict-Transport-Security")
-	fs.BoolVar(&c.Profiling, "profiling", c.Profiling, "serve profiles below /debug/pprof/ to users who may read these paths")
-	fs.StringVar(&c.TLSMinVersion, "tls-min-version", c.TLSMinVersion, "oldest TLS that clients of the API and the node API may speak: VersionTLS12 or VersionTLS13")
-	fs.StringSliceVar(&c.TLSCipherSuites, "tls-cipher-suites", c.TLSCipherSuites, "cipher suites for TLS 1.2 towards these clients, by Go's names (default: Go's)")
+		"EncryptionConfiguration file, identical on all peers (default: Secrets are encrypted with the cluster's own key)")
+	fs.IntVar(&c.MaxReads, "max-requests-inflight", c.MaxReads, "maximum number of concurrent read requests")
+	fs.IntVar(&c.MaxWrites, "max-mutating-requests-inflight", c.MaxWrites, "maximum number of concurrent write requests")
+	fs.DurationVar(&c.RequestTimeout, "request-timeout", c.RequestTimeout, "timeout for requests other than watches and streams")
+	fs.DurationVar(&c.ShutdownDelay, "shutdown-delay-duration", c.ShutdownDelay, "how long the API keeps serving at shutdown while it reports not ready")
+	fs.Float64Var(&c.GoawayChance, "goaway-chance", c.GoawayChance, "fraction of requests, up to 0.02, whose client is told to reconnect")
+	fs.StringSliceVar(&c.HSTS, "strict-transport-security-directives", c.HSTS, "directives for the Strict-Transport-Security header")
+	fs.BoolVar(&c.Profiling, "profiling", c.Profiling, "serve profiles under /debug/pprof/ to authorized users")
+	fs.StringVar(&c.TLSMinVersion, "tls-min-version", c.TLSMinVersion, "minimum TLS version for the API and the node API: VersionTLS12 or VersionTLS13")
+	fs.StringSliceVar(&c.TLSCipherSuites, "tls-cipher-suites", c.TLSCipherSuites, "TLS 1.2 cipher suites for the API and the node API, by their Go names (default: Go's)")
 	if c.Audit == nil {
 		c.Audit = options.NewAuditOptions()
 	}
@@ -91,7 +91,7 @@ func (c *APIConfig) checkFlags() error {
 			files = append(files, &c.Audit.LogOptions.Path)
 		}
 		if c.Audit.PolicyFile == "" && (c.Audit.LogOptions.Path != "" || c.Audit.WebhookOptions.ConfigFile != "") {
-			return errors.New("audit-log-path and audit-webhook-config-file need audit-policy-file, which says what is audited")
+			return errors.New("audit-log-path and audit-webhook-config-file need audit-policy-file, which selects what is audited")
 		}
 	}
 	for _, f := range files {

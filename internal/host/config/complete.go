@@ -58,7 +58,7 @@ func (c *Config) Complete() error {
 		return fmt.Errorf("image-gc-high-threshold %d: must be between 1 and 100", c.ImageHigh)
 	}
 	if c.FencingTime != 0 && c.FencingTime < fencing.MinTime {
-		return fmt.Errorf("fencing-time %v: must be 0 or at least %v, in which the mesh finds a new leader", c.FencingTime, fencing.MinTime)
+		return fmt.Errorf("fencing-time %v: must be 0 or at least %v, so that the cluster has time to elect a new leader", c.FencingTime, fencing.MinTime)
 	}
 	if c.PodMaxPIDs < -1 {
 		return fmt.Errorf("pod-max-pids %d: must be a number of processes, 0 or -1", c.PodMaxPIDs)
@@ -135,7 +135,7 @@ func (c *Config) parseEvictionHard() (map[string]string, error) {
 // checkAccessLog refuses what is no plain file: rotation would rename it, /dev/stdout too.
 func checkAccessLog(path string) error {
 	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
-		return fmt.Errorf("access-log %s: must be a plain file, which can be rotated", path)
+		return fmt.Errorf("access-log %s: must be a regular file, so that it can be rotated", path)
 	}
 	return nil
 }

@@ -31,10 +31,10 @@ func (c *Config) APIOnly() bool { return c.Engine == NoEngine }
 // checkParts refuses combinations of which one part says no to another.
 func (c *Config) checkParts() error {
 	if c.Engine != Containerd && c.Engine != NoEngine {
-		return fmt.Errorf("engine %q: known are %s and %s", c.Engine, Containerd, NoEngine)
+		return fmt.Errorf("engine %q: must be %s or %s", c.Engine, Containerd, NoEngine)
 	}
 	if c.APIOnly() && c.RuntimeEndpoint != "" {
-		return fmt.Errorf("engine none: runtime-endpoint %s names an engine", c.RuntimeEndpoint)
+		return fmt.Errorf("engine none: cannot be combined with runtime-endpoint %s", c.RuntimeEndpoint)
 	}
 	if c.DropInDir != "" && c.RuntimeEndpoint != "" {
 		return errors.New("runtime-config-dir is for the embedded containerd: an engine at runtime-endpoint has its own configuration")
@@ -70,7 +70,7 @@ func CheckVIP(c Config) error {
 		err = apinames.CheckVIP(vip, slices.Concat(c.ClusterCIDRs, c.ServiceCIDRs), map[string][]netip.Addr{c.Name: c.Addresses})
 	}
 	if err != nil {
-		return hint.Add(fmt.Errorf("vip %s: %w", c.VIP, err), "take an address of the machines' network that none has and no DHCP server gives out")
+		return hint.Add(fmt.Errorf("vip %s: %w", c.VIP, err), "choose an unused address in the machines' network, outside the DHCP range")
 	}
 	return nil
 }

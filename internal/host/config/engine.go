@@ -33,7 +33,7 @@ func ContainerEngine(c Config) (*engine.Engine, error) {
 }
 
 // errNoEngine is returned where an API-only peer is asked for its container engine.
-var errNoEngine = errors.New("engine: this peer has none, it is only an API server")
+var errNoEngine = errors.New("this peer has no container engine: it is only an API server")
 
 // ListPodLabels returns the labels by which this peer's pods are known in a container engine.
 func ListPodLabels(c Config) map[string]string { return map[string]string{cri.LabelNode: c.Name} }
@@ -50,7 +50,7 @@ func (c *Config) checkEngineChange(before Config) error {
 		return err
 	}
 	if cgroups.HasProcesses(path.Join(c.CgroupParent, "kubepods")) {
-		return hint.Add(fmt.Errorf("runtime-endpoint: pods still run in %s", cmp.Or(before.RuntimeEndpoint, "the embedded containerd")), "say `skein stop --all` first")
+		return hint.Add(fmt.Errorf("runtime-endpoint: pods still run in %s", cmp.Or(before.RuntimeEndpoint, "the embedded containerd")), "run `skein stop --all` first")
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func ProbeEngine(ctx context.Context, c Config) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if err := e.Probe(ctx); err != nil {
-		return hint.Add(fmt.Errorf("no container engine answers at --runtime-endpoint: %w", err), "start it, or leave the flag out: skein has containerd in it")
+		return hint.Add(fmt.Errorf("no container engine answers at --runtime-endpoint: %w", err), "start it, or omit the flag to use the embedded containerd")
 	}
 	return e.CheckSettings(ctx)
 }

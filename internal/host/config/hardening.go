@@ -43,8 +43,8 @@ func CheckHardening(c Config, configFile string) []Control {
 	given, _ := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir) // a bad one keeps the peer from starting
 	k := given.settings
 	return append(all,
-		Control{"4.2", "containers have a seccomp profile unless they ask for another", adviseUnless(k.SeccompDefault != nil && *k.SeccompDefault, "say --seccomp-default")},
-		Control{"4.2", "a pod's processes are bounded", adviseUnless(k.PodPidsLimit == nil || *k.PodPidsLimit > 0, "leave --pod-max-pids and podPidsLimit out, or give them a number")},
+		Control{"4.2", "containers have a seccomp profile unless they ask for another", adviseUnless(k.SeccompDefault != nil && *k.SeccompDefault, "set --seccomp-default")},
+		Control{"4.2", "the number of processes per pod is limited", adviseUnless(k.PodPidsLimit == nil || *k.PodPidsLimit > 0, "omit --pod-max-pids and podPidsLimit, or set a positive limit")},
 	)
 }
 
@@ -71,23 +71,23 @@ func (c *Config) checkAPIHardening() []Control {
 	anonymous, log := authentication.Anonymous, c.API.Audit.LogOptions
 	audits := c.API.Audit.PolicyFile != "" && (log.Path != "" || c.API.Audit.WebhookOptions.ConfigFile != "")
 	all := []Control{
-		{"1.2", "anonymous requests are refused, but for named paths", adviseUnless(anonymous != nil && (!anonymous.Enabled || len(anonymous.Conditions) > 0), "say so in --authentication-config")},
+		{"1.2", "anonymous requests are refused, except on listed paths", adviseUnless(anonymous != nil && (!anonymous.Enabled || len(anonymous.Conditions) > 0), "disable or restrict anonymous access in --authentication-config")},
 		{"1.2", "Secrets are encrypted", adviseUnless(!slices.ContainsFunc(encryption.Resources, leavesSecretsPlain), "put another provider before identity in --encryption-provider-config")},
-		{"1.2", "profiles are not served", adviseUnless(!c.API.Profiling, "say --profiling=false")},
+		{"1.2", "profiles are not served", adviseUnless(!c.API.Profiling, "set --profiling=false")},
 		{"1.2", "all TLS is forward secret and authenticated", adviseUnless(c.API.TLSMinVersion == "VersionTLS13" || len(c.API.TLSCipherSuites) > 0 && !slices.ContainsFunc(c.API.TLSCipherSuites, isWeakSuite),
-			"say --tls-min-version=VersionTLS13, or name suites with ECDHE and GCM or CHACHA20")},
+			"set --tls-min-version=VersionTLS13, or name suites with ECDHE and GCM or CHACHA20")},
 	}
 	for _, name := range []string{"AlwaysPullImages", "DenyServiceExternalIPs", "EventRateLimit"} {
 		all = append(all, Control{"1.2", "the admission plugin " + name + " runs", adviseUnless(slices.Contains(c.API.EnablePlugins, name), "add it to --enable-admission-plugins")})
 	}
 	for _, name := range []string{"NamespaceLifecycle", "NodeRestriction", "PodSecurity", "ServiceAccount"} {
-		all = append(all, Control{"1.2", "the admission plugin " + name + " runs", adviseUnless(!slices.Contains(c.API.DisablePlugins, name), "take it out of --disable-admission-plugins")})
+		all = append(all, Control{"1.2", "the admission plugin " + name + " runs", adviseUnless(!slices.Contains(c.API.DisablePlugins, name), "remove it from --disable-admission-plugins")})
 	}
 	return append(all,
 		Control{"1.2", "an audit log is kept for 30 days, in 10 files of 100 MB", adviseUnless(audits && log.Path != "" && log.Path != "-" && log.MaxAge >= 30 && log.MaxBackups >= 10 && log.MaxSize >= 100,
-			"say --audit-log-path, --audit-log-maxage=30, --audit-log-maxbackup=10 and --audit-log-maxsize=100")},
-		Control{"3.2", "there is an audit policy", adviseUnless(audits, "say --audit-policy-file")},
-		Control{"5.2", "pods keep the baseline where their namespace says nothing else", adviseUnless(c.enforcesBaseline(admission.Plugins),
+			"set --audit-log-path, --audit-log-maxage=30, --audit-log-maxbackup=10 and --audit-log-maxsize=100")},
+		Control{"3.2", "there is an audit policy", adviseUnless(audits, "set --audit-policy-file")},
+		Control{"5.2", "the baseline Pod Security Standard is enforced by default", adviseUnless(c.enforcesBaseline(admission.Plugins),
 			"give PodSecurity the default `enforce: baseline` in --admission-control-config-file")},
 	)
 }

@@ -26,10 +26,10 @@ func defaultHistoryConfig() HistoryConfig {
 
 func (c *HistoryConfig) addFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.Monitoring, "monitoring", c.Monitoring, "record the metrics of this machine and its pods, and answer PromQL for all machines")
-	fs.DurationVar(&c.MetricsRetention, "monitoring-retention", c.MetricsRetention, "for how long metrics are kept, as far as 1 GiB holds them")
-	fs.IntVar(&c.MaxSeries, "monitoring-max-series", c.MaxSeries, "how many series the pods of this machine may expose; a namespace half of them, a pod's port a quarter")
-	fs.BoolVar(&c.Logging, "logging", c.Logging, "keep the logs of this machine's pods, also of deleted ones, and search those of all machines")
-	fs.IntVar(&c.Copies, "history-copies", c.Copies, "on how many machines metrics and logs are kept: 2, or 1 (give it to every peer)")
+	fs.DurationVar(&c.MetricsRetention, "monitoring-retention", c.MetricsRetention, "how long metrics are kept, within a limit of 1 GiB")
+	fs.IntVar(&c.MaxSeries, "monitoring-max-series", c.MaxSeries, "maximum number of series from this machine's pods; one namespace may use half, one pod port a quarter")
+	fs.BoolVar(&c.Logging, "logging", c.Logging, "keep the logs of this machine's pods, including deleted pods, and serve searches across all machines")
+	fs.IntVar(&c.Copies, "history-copies", c.Copies, "number of machines that keep a copy of metrics and logs: 1 or 2 (set it on every peer)")
 }
 
 func (c *HistoryConfig) checkFlags() error {

@@ -69,7 +69,7 @@ func (c Config) readKubeletConfig(file, dropIns string) (k kubeletConfig, err er
 		err = kubelet.CheckResources(k.settings, c.DataDir)
 	}
 	if err != nil {
-		return k, hint.Add(fmt.Errorf("kubelet-config: %w", err), "mend the file; it is upstream's KubeletConfiguration")
+		return k, hint.Add(fmt.Errorf("kubelet-config: %w", err), "fix the file; it must be a valid KubeletConfiguration")
 	}
 	return k, nil
 }
@@ -78,7 +78,7 @@ func (c Config) readKubeletConfig(file, dropIns string) (k kubeletConfig, err er
 func (c Config) checkKubeletFiles() error {
 	for _, path := range []string{c.KubeletConfig, c.KubeletConfigDir, c.CredentialConfig, c.CredentialBinDir} {
 		if strings.HasPrefix(filepath.Clean(path)+"/", agentdirs.WellKnownKubeletDir+"/") {
-			return hint.Add(fmt.Errorf("%s: the peer mounts its own directory over %s", path, agentdirs.WellKnownKubeletDir), "copy it to /etc/skein, and name the copy")
+			return hint.Add(fmt.Errorf("%s: the peer mounts its own directory over %s", path, agentdirs.WellKnownKubeletDir), "copy it to /etc/skein and use that path")
 		}
 	}
 	_, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir)
@@ -87,14 +87,14 @@ func (c Config) checkKubeletFiles() error {
 
 func (c Config) checkCredentialProviders() error {
 	if c.CredentialConfig != "" && c.CredentialBinDir == "" {
-		return hint.Add(errors.New("image-credential-provider-config: where are its programs?"), "name their directory with --image-credential-provider-bin-dir")
+		return hint.Add(errors.New("image-credential-provider-config: the directory of its binaries is not set"), "set it with --image-credential-provider-bin-dir")
 	}
 	plugins, err := credentials.ReadPlugins(c.CredentialConfig, c.CredentialBinDir)
 	for i := range plugins {
 		err = cmp.Or(err, plugins[i].CheckProgram())
 	}
 	if err != nil {
-		return hint.Add(fmt.Errorf("image-credential-provider-config: %w", err), "mend the file, or install the program that it names")
+		return hint.Add(fmt.Errorf("image-credential-provider-config: %w", err), "fix the file, or install the binary that it names")
 	}
 	return nil
 }
@@ -143,14 +143,14 @@ func LoadKubeletSettings(ctx context.Context, c Config, log *slog.Logger) (confi
 		if lastErr != nil {
 			return k.settings, parts.Fatal(err)
 		}
-		log.ErrorContext(ctx, "the kubelet's configuration is not read, that of the last start holds", "err", err)
+		log.ErrorContext(ctx, "cannot read the kubelet configuration, using that of the last start", "err", err)
 		return before.settings, nil
 	}
 	for _, i := range k.ignored {
-		log.WarnContext(ctx, "setting of the kubelet not honoured", "field", i.Field, "why", i.Why)
+		log.WarnContext(ctx, "ignoring unsupported kubelet setting", "field", i.Field, "why", i.Why)
 	}
 	if err := keepDocument(last, k.document); err != nil {
-		log.WarnContext(ctx, "no copy of the kubelet's configuration is kept", "err", err)
+		log.WarnContext(ctx, "cannot save a copy of the kubelet configuration", "err", err)
 	}
 	return k.settings, nil
 }

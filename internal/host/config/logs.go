@@ -22,12 +22,12 @@ type LogsConfig struct {
 func defaultLogsConfig() LogsConfig { return LogsConfig{MaxSize: "2Gi", Retention: 7 * 24 * time.Hour} }
 
 func (c *LogsConfig) addFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&c.MaxSize, "logs-max-size", c.MaxSize, "disk for the logs of this machine and its copies of others'; never more than a twentieth of it")
-	fs.DurationVar(&c.Retention, "logs-retention", c.Retention, "how long logs are kept; 0: until their room is needed")
-	fs.StringVar(&c.Forward.URL, "logs-forward", c.Forward.URL, "also send logs to syslog+tcp://, syslog+tls:// or syslog+udp://HOST:PORT, or by OTLP to https://HOST:4318/v1/logs (give it to every peer)")
-	fs.StringVar(&c.Forward.CAFile, "logs-forward-ca-file", c.Forward.CAFile, "authorities of that receiver's certificate (default: the machine's)")
-	fs.StringVar(&c.Forward.CertFile, "logs-forward-cert-file", c.Forward.CertFile, "client certificate that is shown to that receiver")
-	fs.StringVar(&c.Forward.KeyFile, "logs-forward-key-file", c.Forward.KeyFile, "key of that certificate (default: in the same file)")
+	fs.StringVar(&c.MaxSize, "logs-max-size", c.MaxSize, "disk space for this machine's logs and its copies of other machines' logs; at most 5% of the disk")
+	fs.DurationVar(&c.Retention, "logs-retention", c.Retention, "how long logs are kept; 0: until the space is needed")
+	fs.StringVar(&c.Forward.URL, "logs-forward", c.Forward.URL, "also send logs to syslog+tcp://, syslog+tls:// or syslog+udp://HOST:PORT, or by OTLP to https://HOST:4318/v1/logs (set it on every peer)")
+	fs.StringVar(&c.Forward.CAFile, "logs-forward-ca-file", c.Forward.CAFile, "CA bundle that verifies the log receiver (default: the system's)")
+	fs.StringVar(&c.Forward.CertFile, "logs-forward-cert-file", c.Forward.CertFile, "client certificate for the log receiver")
+	fs.StringVar(&c.Forward.KeyFile, "logs-forward-key-file", c.Forward.KeyFile, "key of the client certificate for the log receiver (default: in the certificate's file)")
 	fs.StringVar(&c.Forward.HeadersFile, "logs-forward-headers-file", c.Forward.HeadersFile, `file with a line "Name: value" for each header of OTLP requests, such as Authorization`)
 }
 

@@ -40,17 +40,17 @@ func (c *Config) checkNodePorts() error {
 	}
 	for _, p := range ListReserved(*c).Ports {
 		if r.First <= int32(p.Number) && int32(p.Number) <= r.Last {
-			return hint.Add(fmt.Errorf("service-node-port-range %s: the mesh itself listens on %d", c.NodePorts, p.Number),
-				"begin at 11000; a Service of type LoadBalancer has ports like 80 on all machines")
+			return hint.Add(fmt.Errorf("service-node-port-range %s: the cluster itself listens on %d", c.NodePorts, p.Number),
+				"start the range at 11000; for ports such as 80, use a Service of type LoadBalancer")
 		}
 	}
 	if r.First < firstUnprivilegedPort {
-		return hint.Add(fmt.Errorf("service-node-port-range %s: ports below %d are those of the machines' own services", c.NodePorts, firstUnprivilegedPort),
-			"begin at 11000; a Service of type LoadBalancer has ports like 80 on all machines")
+		return hint.Add(fmt.Errorf("service-node-port-range %s: ports below %d are reserved for the machines' own services", c.NodePorts, firstUnprivilegedPort),
+			"start the range at 11000; for ports such as 80, use a Service of type LoadBalancer")
 	}
 	if r.First <= ingressclass.LastGatewayPort && ingressclass.FirstGatewayPort <= r.Last {
-		return hint.Add(fmt.Errorf("service-node-port-range %s: %d-%d are the ports of Gateways", c.NodePorts, ingressclass.FirstGatewayPort, ingressclass.LastGatewayPort),
-			fmt.Sprintf("end at %d", ingressclass.FirstGatewayPort-1))
+		return hint.Add(fmt.Errorf("service-node-port-range %s: %d-%d are reserved for Gateways", c.NodePorts, ingressclass.FirstGatewayPort, ingressclass.LastGatewayPort),
+			fmt.Sprintf("end the range at %d", ingressclass.FirstGatewayPort-1))
 	}
 	return nil
 }

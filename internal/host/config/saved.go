@@ -85,9 +85,9 @@ func FindDataDir(path string) string {
 // reason: the mesh or its containers, which go on while it is stopped, rely on it.
 func explainFixedSettings() map[string]string {
 	out := map[string]string{
-		"name":          "the mesh knows the peer and its Node by it",
-		"state-dir":     "the sockets of its containers are there, which go on while it is stopped",
-		"cgroup-parent": "its containers are below it, which go on while it is stopped",
+		"name":          "it identifies the peer and its Node in the cluster",
+		"state-dir":     "it holds the sockets of containers that keep running while the peer is stopped",
+		"cgroup-parent": "it holds containers that keep running while the peer is stopped",
 		"engine":        "its Node and its range of pod addresses depend on it",
 	}
 	for _, name := range FirstPeerOnly() {
@@ -132,9 +132,9 @@ func (c *Config) Preview(flags *pflag.FlagSet) error {
 		}
 		if is := was.Lookup(name).Value.String(); f.Changed && f.Value.String() != is {
 			if name == setting.VIP {
-				return hint.Add(fmt.Errorf("vip %s: it is a setting of the whole mesh now", f.Value), "leave it out; `skein setting change vip ADDRESS` changes it")
+				return hint.Add(fmt.Errorf("vip %s: it is a cluster-wide setting now", f.Value), "leave it out; `skein setting change vip ADDRESS` changes it")
 			}
-			return hint.Add(fmt.Errorf("%s %s: it is %s, and stays so: %s", name, f.Value, is, reasons[name]), "leave it out; only a new peer can have another")
+			return hint.Add(fmt.Errorf("%s %s: cannot be changed from %s: %s", name, f.Value, is, reasons[name]), "leave it out; only a new peer can have a different value")
 		}
 	}
 	if err := LoadFile(datadir.ConfigPath(kept.DataDir), flags); err != nil {

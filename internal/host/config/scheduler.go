@@ -25,7 +25,7 @@ func ReadSchedulerFile(c Config) (string, error) {
 		return "", fmt.Errorf("scheduler-config: %w", err)
 	}
 	if err := CheckSchedulerConfig(string(raw)); err != nil {
-		return "", hint.Add(fmt.Errorf("scheduler-config %s: %w", c.SchedulerConfig, err), "docs/guides/scheduling.md lists the fields that are followed")
+		return "", hint.Add(fmt.Errorf("scheduler-config %s: %w", c.SchedulerConfig, err), "docs/guides/scheduling.md lists the supported fields")
 	}
 	return string(raw), nil
 }

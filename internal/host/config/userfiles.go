@@ -86,7 +86,7 @@ func listUnusedFiles(ctx context.Context, c Config) (lines []string) {
 	}
 	text, err := userfile.Read(findLoginsFile(c))
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) && json.Unmarshal(text, new(credentials.DockerConfig)) != nil {
-		lines = append(lines, findLoginsFile(c)+": it is not in the form of Docker's config.json, so its logins are not used")
+		lines = append(lines, findLoginsFile(c)+": not a valid Docker config.json, so its credentials are not used")
 	}
 	if e, err := ContainerEngine(c); err == nil && e.Embedded() {
 		for _, err := range e.CheckRegistries(ctx) {
@@ -154,7 +154,7 @@ func listYAMLFiles(c Config) []string {
 func listRefusedFiles(ctx context.Context, c Config) (lines []string) {
 	note := func(what string, err error) {
 		if err != nil {
-			lines = append(lines, what+" is refused: `skein check` on that machine tells why")
+			lines = append(lines, what+" is refused: run `skein check` on that machine to see why")
 		}
 	}
 	_, err := c.readKubeletConfig(c.KubeletConfig, c.KubeletConfigDir)

@@ -32,16 +32,16 @@ func checkVolumesDir(dir string) error {
 	info, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return hint.Add(fmt.Errorf("volumes-dir %s: there is no such directory", dir), "mount its disk, and make it there")
+		return hint.Add(fmt.Errorf("volumes-dir %s: there is no such directory", dir), "mount its disk, then create the directory")
 	case err != nil:
 		return fmt.Errorf("volumes-dir: %w", err)
 	case !info.IsDir():
-		return fmt.Errorf("volumes-dir %s: it is no directory", dir)
+		return fmt.Errorf("volumes-dir %s: not a directory", dir)
 	case !isOnSameDisk(dir, filepath.Dir(dir)):
 		below := filepath.Join(dir, "skein")
 		return hint.Add(
-			fmt.Errorf("volumes-dir %s: a disk is mounted there; while it is not, the volumes would seem to be gone", dir),
-			fmt.Sprintf("take a directory on that disk: `mkdir %s` and --volumes-dir %s", below, below),
+			fmt.Errorf("volumes-dir %s: a disk is mounted there; whenever it is not mounted, the volumes would seem lost", dir),
+			fmt.Sprintf("use a directory on that disk: `mkdir %s` and --volumes-dir %s", below, below),
 		)
 	}
 	return nil
@@ -57,7 +57,7 @@ func (c Config) checkMove(before Config) error {
 	if n := localdisk.CountVolumes(from); n > 0 {
 		return hint.Add(
 			fmt.Errorf("volumes-dir %s: pods have volumes (%d) in %s", to, n, from),
-			fmt.Sprintf("say `skein stop --all`, and move all that is in it: `cp -a %s/. %s && rm -r %s`", from, to, from),
+			fmt.Sprintf("run `skein stop --all`, then move the directory's contents: `cp -a %s/. %s && rm -r %s`", from, to, from),
 		)
 	}
 	return checkVolumesDir(c.VolumesDir)

@@ -38,7 +38,7 @@ func TestVolumesAreWhereTheirDiskCanBeMissed(t *testing.T) {
 	}
 	for at, want := range map[string]string{
 		"": "", filepath.Join(mounted, "skein"): "", dir: "",
-		mounted: "a disk is mounted there", file: "it is no directory", filepath.Join(dir, "none"): "there is no such directory",
+		mounted: "a disk is mounted there", file: "not a directory", filepath.Join(dir, "none"): "there is no such directory",
 	} {
 		err := checkVolumesDir(at)
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {

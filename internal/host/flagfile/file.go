@@ -29,7 +29,7 @@ func Load(path string, fs *pflag.FlagSet, fixed []string) error {
 		var err error
 		switch f := fs.Lookup(key.Key); {
 		case f == nil && key.Key != joinOnlyKey:
-			err = fmt.Errorf("no setting is called %q%s", key.Key, findCounterpart(key.Key, fs))
+			err = fmt.Errorf("unknown setting %q%s", key.Key, findCounterpart(key.Key, fs))
 		case f != nil && !f.Changed:
 			err = Set(fs, key, fixed)
 		}
@@ -58,7 +58,7 @@ func ReadKeys(path string) ([]userfile.Setting, error) {
 func Set(fs *pflag.FlagSet, key userfile.Setting, fixed []string) error {
 	f := fs.Lookup(key.Key)
 	if f == nil {
-		return fmt.Errorf("no setting is called %q", key.Key)
+		return fmt.Errorf("unknown setting %q", key.Key)
 	}
 	if key.IsEmpty() && key.Key != "manifests-dir" { // there it means none: nothing is applied unasked
 		f.Changed = !slices.Contains(fixed, key.Key)
@@ -120,7 +120,7 @@ func findCounterpart(key string, fs *pflag.FlagSet) string {
 		"disable":                     "leave it out: k3s's add-ons are not installed, see docs/from-k3s.md",
 		"flannel-backend":             "use overlay",
 		"https-listen-port":           "use port",
-		"kube-apiserver-arg":          "the API server's flags are keys of their own",
+		"kube-apiserver-arg":          "each flag of the API server is a key of its own",
 		"kube-controller-manager-arg": "use controller-options",
 		"kube-scheduler-arg":          "use scheduler-config",
 		"kubelet-arg":                 "use kubelet-config",
@@ -130,7 +130,7 @@ func findCounterpart(key string, fs *pflag.FlagSet) string {
 		"node-taint":                  "use `skein taint node`",
 		"private-registry":            "see docs/guides/images.md",
 		"write-kubeconfig":            "use kubeconfig-out",
-		"write-kubeconfig-mode":       "`skein kubeconfig` prints one for other users than root",
+		"write-kubeconfig-mode":       "`skein kubeconfig` prints one for users other than root",
 	}[key]
 	letters := strings.NewReplacer("-", "", "_", "")
 	fs.VisitAll(func(f *pflag.Flag) {
