@@ -2,13 +2,11 @@ package daemon
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"net"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -22,7 +20,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
-	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/component"
 	"skein.dev/skein/api/sleep"
 	"skein.dev/skein/apiserver"
@@ -30,6 +27,7 @@ import (
 	"skein.dev/skein/guard"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/lib/statefile"
 	"skein.dev/skein/link"
 )
 
@@ -146,11 +144,7 @@ func (n *node) writeNames() error {
 	if err != nil {
 		return err
 	}
-	raw, err := json.Marshal(all)
-	if err != nil {
-		return fmt.Errorf("encode names: %w", err)
-	}
-	if err := atomicfile.Write(filepath.Join(n.StateDir, namesFile), raw, 0o600); err != nil {
+	if err := statefile.Write(filepath.Join(n.StateDir, namesFile), all, statefile.Unsynced); err != nil {
 		return fmt.Errorf("write names: %w", err)
 	}
 	return nil
@@ -238,16 +232,13 @@ func AnswerNames(ctx context.Context, dataDir string, w io.Writer) error {
 	if err != nil || len(given) == 0 {
 		return err
 	}
-	raw, err := os.ReadFile(filepath.Join(c.StateDir, namesFile))
+	var n names
+	err = statefile.Read(filepath.Join(c.StateDir, namesFile), &n)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("read names: %w", err)
-	}
-	var n names
-	if err := json.Unmarshal(raw, &n); err != nil {
-		return fmt.Errorf("decode names: %w", err)
 	}
 	log.InfoContext(ctx, "standby serves DNS while the daemon is down", "services", len(n.Services))
 	return n.serveDNS(ctx, dnsaddon.Config{

@@ -3,7 +3,6 @@ package config
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -15,7 +14,6 @@ import (
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
-	"skein.dev/skein/api/atomicfile"
 	"skein.dev/skein/api/hint"
 	"skein.dev/skein/apiserver/defaulting"
 	"skein.dev/skein/apiserver/kinds"
@@ -23,6 +21,7 @@ import (
 	"skein.dev/skein/internal/host/agentdirs"
 	"skein.dev/skein/internal/host/datadir"
 	"skein.dev/skein/internal/host/parts"
+	"skein.dev/skein/internal/lib/statefile"
 	"skein.dev/skein/kubelet"
 	"skein.dev/skein/kubelet/configfile"
 	"skein.dev/skein/kubelet/credentials"
@@ -163,11 +162,7 @@ func keepDocument(path string, d configfile.Document) error {
 		}
 		return nil
 	}
-	raw, err := json.Marshal(d)
-	if err != nil {
-		return err
-	}
-	return atomicfile.WriteSynced(path, raw, 0o600)
+	return statefile.Write(path, d, statefile.Synced)
 }
 
 // computeDiskReserve returns how many bytes of a disk must stay free: with less the node has the
