@@ -18,7 +18,7 @@ func someMesh(now time.Time) *status.Mesh {
 		Cluster: "fbb0c75f-1111", Quorum: true, Answered: "node2",
 		Leaders: status.Leaders{Store: "node2", Scheduler: "node3", Controllers: "node2"},
 		Peers: []status.Peer{
-			{Name: "node1", Address: "198.19.7.1", Health: "Dead", Since: at(4 * time.Minute), Raft: "voter", Vote: "yes, no other peer can replace it", Ready: true, Version: "v1.37.2"},
+			{Name: "node1", Address: "198.19.7.1", Health: "Dead", Since: at(4 * time.Minute), Raft: "voter", Vote: "yes, nobody can replace it", Ready: true, Version: "v1.37.2"},
 			{
 				Name: "node2", Address: "198.19.7.2", Here: true, Health: "Alive", Since: at(73 * time.Hour), Raft: "leader", Answers: true,
 				Ready: true, Version: "v1.37.2", Conditions: []status.Condition{nodeReady},

@@ -99,11 +99,12 @@ func (v Voters) Explain() map[member.ServerID]string {
 	return out
 }
 
+// explainServer returns the JSON field "vote" of a status. Programs compare its values, so they stay as they are.
 func (v Voters) explainServer(s Server, voters int) string {
 	m, known := v.findMember(s.ID)
 	switch {
 	case s.Voter && m.Dead:
-		return "yes, no other peer can replace it"
+		return "yes, nobody can replace it"
 	case s.Voter:
 		return "yes"
 	case m.Leaving:
