@@ -154,7 +154,8 @@ func changedNothing(err error) bool {
 	}
 	switch status.Status().Code {
 	case http.StatusServiceUnavailable, http.StatusInsufficientStorage, http.StatusTooManyRequests:
-		return !strings.Contains(status.Status().Message, "unknown")
+		message := status.Status().Message
+		return !strings.Contains(message, "unknown") && !strings.Contains(message, "may still be applied")
 	}
 	return false
 }
