@@ -1,0 +1,240 @@
+package writer
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"skein.dev/skein/internal/volume/nbd"
+)
+
+// bufferSize lets a small request or reply pass in one system call.
+const bufferSize = 64 << 10
+
+// pending is a request that waits for a copy.
+type pending struct {
+	nbd.Request
+	// succeed answers it, with the data of a read. No request is ever answered with an error.
+	succeed func(data []byte)
+}
+
+// serveEngine forwards the requests on one of the engine's connections to the member in a place.
+// It returns why it cannot go on.
+func (ms *members) serveEngine(conn io.ReadWriter, place int, isCatchUp bool) error {
+	in := bufio.NewReaderSize(conn, bufferSize)
+	var replying sync.Mutex
+	for {
+		req, err := nbd.ReadRequest(in)
+		if err != nil {
+			return err
+		}
+		p := pending{req, func(data []byte) {
+			replying.Lock()
+			defer replying.Unlock()
+			reply := net.Buffers{nbd.Reply{Cookie: req.Cookie}.Append(nil)}
+			if len(data) > 0 {
+				reply = append(reply, data)
+			}
+			_, _ = reply.WriteTo(conn) // the next read fails too
+		}}
+		if req.Command == nbd.Read {
+			ms.forwardRead(p)
+			continue
+		}
+		ms.mu.Lock()
+		m, closing := ms.places[place], ms.closing
+		ms.mu.Unlock()
+		if closing && !isCatchUp && req.Command != nbd.Flush {
+			return errors.New("the engine wrote after the writer was closed")
+		}
+		if err := ms.forward(m, p, in); err != nil {
+			return err
+		}
+	}
+}
+
+// forward sends a write or a flush to m. If m is nil, dropped or not yet connected, it succeeds at
+// once: the engine's bitmap, or a whole catch-up, makes up for it.
+func (ms *members) forward(m *member, p pending, payload *bufio.Reader) error {
+	if m != nil {
+		if taken, err := ms.send(m, p, payload); taken {
+			return err
+		}
+	}
+	if err := passPayload(io.Discard, p.Request, payload); err != nil {
+		return err
+	}
+	p.succeed(nil)
+	return nil
+}
+
+// forwardRead sends a read to a member that is current. There always is one.
+func (ms *members) forwardRead(p pending) {
+	for taken := false; !taken; {
+		taken, _ = ms.send(ms.chooseReader(), p, nil) // only a payload can fail
+	}
+}
+
+// chooseReader prefers the local copy, and takes a failed one only if all have failed.
+func (ms *members) chooseReader() *member {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	var best *member
+	for _, m := range ms.places {
+		if m.isCurrentLocked() && (best == nil || m.status.State == Attached && (best.status.State == Failed || m.status.GateDir != "")) {
+			best = m
+		}
+	}
+	return best
+}
+
+// send leaves a request with m until that confirms it or is dropped, and reports whether m took it.
+// The error is the payload's.
+func (ms *members) send(m *member, p pending, payload *bufio.Reader) (taken bool, err error) {
+	m.sending.Lock()
+	defer m.sending.Unlock()
+	ms.mu.Lock()
+	if m.conn == nil || m.status.State == Dropped {
+		ms.mu.Unlock()
+		return false, nil
+	}
+	ms.cookie++
+	req := p.Request
+	req.Cookie = ms.cookie // several connections of the engine share the copy's
+	m.heard = m.heard || len(m.pending) == 0
+	m.pending[req.Cookie] = p
+	ms.mu.Unlock()
+
+	_, _ = m.out.Write(req.Append(m.out.AvailableBuffer())) // Flush has the error
+	if err := passPayload(m.out, req, payload); err != nil {
+		return true, err
+	}
+	if err := m.out.Flush(); err != nil {
+		ms.fail(m, fmt.Errorf("connection lost: %w", err))
+	}
+	return true, nil
+}
+
+// passPayload takes all data of a write from the engine, even if they cannot be written.
+func passPayload(to io.Writer, req nbd.Request, from *bufio.Reader) error {
+	if req.Command != nbd.Write {
+		return nil
+	}
+	for left := int(req.Length); left > 0; {
+		chunk, err := from.Peek(min(left, from.Size()))
+		if err != nil {
+			return fmt.Errorf("read the data of a write: %w", err)
+		}
+		_, _ = to.Write(chunk)
+		_, _ = from.Discard(len(chunk)) // they are buffered
+		left -= len(chunk)
+	}
+	return nil
+}
+
+// release answers what a dropped member has held. Its reads go to another.
+func (ms *members) release(m *member, held map[uint64]pending) {
+	m.sending.Lock() // the engine must not get a reply to a write that it is still sending
+	defer m.sending.Unlock()
+	for _, p := range held {
+		if p.Command == nbd.Read {
+			go ms.forwardRead(p)
+		} else {
+			p.succeed(nil)
+		}
+	}
+}
+
+// flush waits as a write does, and reports whether m has confirmed it and is still in use.
+func (ms *members) flush(m *member) bool {
+	answered := make(chan struct{})
+	if taken, _ := ms.send(m, pending{nbd.Request{Command: nbd.Flush}, func([]byte) { close(answered) }}, nil); !taken {
+		return false
+	}
+	<-answered
+	return !m.isCut()
+}
+
+// connect gives m its connection, and watches that until m is cut.
+func (ms *members) connect(m *member, conn io.ReadWriteCloser, silence time.Duration) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if m.isCut() {
+		_ = conn.Close() // it was never used
+		return
+	}
+	m.conn, m.out = conn, bufio.NewWriterSize(conn, bufferSize)
+	go func() { ms.fail(m, ms.receiveReplies(m, conn)) }()
+	go ms.watchSilence(m, silence)
+}
+
+// receiveReplies passes on m's confirmations, until the first reply that is none.
+func (ms *members) receiveReplies(m *member, conn io.Reader) error {
+	in := bufio.NewReaderSize(conn, bufferSize)
+	var data []byte
+	for {
+		reply, err := nbd.ReadReply(in)
+		if err != nil {
+			return fmt.Errorf("connection lost: %w", err)
+		}
+		if reply.Errno != 0 {
+			return fmt.Errorf("the copy's disk: %w", reply.Errno)
+		}
+		ms.mu.Lock()
+		p, asked := m.pending[reply.Cookie]
+		ms.mu.Unlock()
+		if !asked {
+			return errors.New("the copy answered a request that was not sent")
+		}
+		data = data[:0]
+		if p.Command == nbd.Read { // all of it first: another copy cannot finish half a reply
+			data = slices.Grow(data, int(p.Length))[:p.Length]
+			if _, err := io.ReadFull(in, data); err != nil {
+				return fmt.Errorf("connection lost: %w", err)
+			}
+		}
+		if !ms.settle(m, reply.Cookie) {
+			return net.ErrClosed
+		}
+		p.succeed(data)
+	}
+}
+
+// settle takes a confirmed request from m, unless m was cut meanwhile.
+func (ms *members) settle(m *member, cookie uint64) bool {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if m.isCut() {
+		return false
+	}
+	delete(m.pending, cookie)
+	m.heard = true
+	return true
+}
+
+// watchSilence fails m when it owes replies and sends none. It counts looks instead of reading the
+// clock, so that a writer that was itself paused does not blame its copies.
+func (ms *members) watchSilence(m *member, silence time.Duration) {
+	const looks = 5
+	ticker := time.NewTicker(silence / looks)
+	defer ticker.Stop()
+	for missed := 0; missed < looks; {
+		select {
+		case <-m.cut:
+			return
+		case <-ticker.C:
+		}
+		ms.mu.Lock()
+		missed++
+		if m.heard || len(m.pending) == 0 {
+			missed, m.heard = 0, false
+		}
+		ms.mu.Unlock()
+	}
+	ms.fail(m, fmt.Errorf("no answer for %s", silence))
+}
