@@ -11,6 +11,7 @@
 #   provision/deps.sh ansible  what `make test-provisioning` needs as well
 #   provision/deps.sh browser  what `make browser` needs as well, beside Node.js
 #   provision/deps.sh syslog   the receiver that `make nightly` forwards logs to
+#   provision/deps.sh volumes  what `make test-volumes` needs as well
 #   provision/deps.sh release ARCH...  what `make release` needs as well, for other machines than this
 #   provision/deps.sh packages  what `make test-packages` needs as well
 #   provision/deps.sh engines DIR  unpacks Debian's containerd and runc into DIR, for the test of other engines
@@ -121,6 +122,8 @@ elif [[ ${1:-} == browser ]]; then
 	packages+=(chromium fonts-inter)
 elif [[ ${1:-} == syslog ]]; then
 	packages+=(rsyslog rsyslog-gnutls)
+elif [[ ${1:-} == volumes ]]; then # qemu-storage-daemon is in one of the first two, by release
+	packages+=(qemu-system-common qemu-utils e2fsprogs)
 elif [[ ${1:-} == packages ]]; then
 	packages+=(debootstrap rpm)
 elif [[ ${1:-} == release ]]; then
