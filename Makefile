@@ -80,15 +80,18 @@ LINKS_SERVER = {{range .Deps}}{{if eq . "k8s.io/apiextensions-apiserver/pkg/apis
 SLOW = ./guard ./raftstore ./tests/...
 # Lint vets; go test would do so again, with all that we depend on: minutes.
 GOTEST = $(GO) test -vet=off -timeout 40m
+# Tests wait for much of their time, so one more package runs than there are cores.
+AT_ONCE = -p $$(($$(nproc) + 1))
 # $(call select,PATTERNS,EXCEPT) lists the packages with tests that match the first patterns and not the second.
 select = $$($(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(1) | grep -vxF "$$($(GO) list $(2))")
 
 check: lint ## lint, then the short tests; needs no root
-	$(AS_BUILT) $(GOTEST) -short . $(call select,./...,$(CONTAINERS) $(HEAVY) $(SLOW))
+	$(AS_BUILT) $(GOTEST) $(AT_ONCE) -short . $(call select,./...,$(CONTAINERS) $(HEAVY) $(SLOW))
 
+# daemon is the slowest, so it starts first. gossip runs twice: few of its seeds run under the race detector.
 test: build images ## all tests that need no containers; the light ones with the race detector
-	$(AS_BUILT) SKEIN_SIM_SEEDS=20 $(GOTEST) ./gossip $(call select,$(HEAVY),$(CONTAINERS) $(CLUSTERS)) # few of gossip's seeds run under the race detector
-	$(GOTEST) -race $(call select,./...,$(CONTAINERS) $(CLUSTERS) $(HEAVY))
+	$(AS_BUILT) SKEIN_SIM_SEEDS=20 $(GOTEST) $(AT_ONCE) ./daemon ./gossip $(call select,$(HEAVY),$(CONTAINERS) $(CLUSTERS))
+	$(GOTEST) $(AT_ONCE) -race $(call select,./...,$(CONTAINERS) $(CLUSTERS) $(HEAVY))
 
 test-cluster: build images engines ## the tests that run containers or a whole cluster, one package at a time
 	$(AS_BUILT) $(GOTEST) -count 1 -p 1 $(CLUSTERS) ./kubelet/real
