@@ -34,6 +34,7 @@ include mk/conformance.mk
 include mk/clients.mk
 include mk/ecosystem.mk
 include mk/storage.mk
+include mk/volume.mk
 include mk/dra.mk
 include mk/autoscaling.mk
 include mk/gateway.mk
@@ -107,6 +108,7 @@ test-vm: build images ## stock Debian servers in QEMU: firewalls, Docker, power 
 
 sim: ## SEEDS=500 histories of simulated clusters under faults
 	SKEIN_SIM_SEEDS=$(or $(SEEDS),500) $(GOTEST) -timeout 8h ./tests/sim -run TestHistories
+	SKEIN_SIM_SEEDS=10000 $(GOTEST) ./internal/volume/replica
 
 chaos: build images ## faults for MINUTES=30 on a lab of five peers in use; SEED=n has the same ones again
 	$(AS_BUILT) $(GO) run ./tests/chaos -minutes $(or $(MINUTES),30) $(if $(SEED),-seed $(SEED))
@@ -115,7 +117,7 @@ chaos-load: build images ## pods and clients that take all CPU, disk and memory 
 	$(AS_BUILT) $(GO) run ./tests/chaos -load -peers 3 -minutes $(or $(MINUTES),30)
 
 # On two cores they take many hours; docs/reference/conformance.md has the result of each.
-PARTS ?= test-race sim test-vm docs-test oracle clients ecosystem gateway ingress-oracle clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
+PARTS ?= test-race sim test-volumes test-vm docs-test oracle clients ecosystem gateway ingress-oracle clusterset flannel conformance conformance-ipvs conformance-loadbalancer conformance-storage \
 	conformance-dra chaos chaos-load browser browser-large test-packages test-upgrade test-vagrant test-provisioning nightly-tests
 
 nightly: ## what is too long for CI: run it before a release; a part that fails stops no other [PARTS=...]

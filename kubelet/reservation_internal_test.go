@@ -22,7 +22,7 @@ func TestAllocatableIsTheCapacityWithoutWhatIsReserved(t *testing.T) {
 		`{systemReserved: {memory: 8Gi}}`:                                                     "8Gi of memory leaves pods nothing",
 		`{systemReserved: {gpu: "1"}}`:                                                        `systemReserved: "gpu" is not`,
 		`{enforceNodeAllocatable: [system-reserved]}`:                                         "system-reserved needs its cgroup",
-		`{enforceNodeAllocatable: [pods, none]}`:                                              `"none" is not`,
+		`{enforceNodeAllocatable: [pods, none]}`:                                              `"none" is invalid`,
 		`{failSwapOn: true}`:                                                                  "the machine has swap",
 	} {
 		var s configfile.Settings

@@ -32,7 +32,7 @@ func TestAMistakeInASANIsExplained(t *testing.T) {
 	}
 	for value, want := range map[string]string{
 		"":                             "or none",
-		"a.example,none":               "alone",
+		"a.example,none":               "cannot be combined",
 		"https://api.example.com:6443": "only its host, api.example.com",
 		"api.example.com:6443":         "give only api.example.com",
 		"[2001:db8::1]:6443":           "give only 2001:db8::1",
