@@ -77,7 +77,7 @@ func Find(dir, name, id string) (Provider, error) {
 		return newExternal(dir, s, id)
 	}
 	if filepath.Clean(id) != id { // a program may make a path of it
-		return nil, fmt.Errorf("id %q: for a command provider, no part between slashes may be empty, . or ..", id)
+		return nil, fmt.Errorf("id %q: for a command provider, no part between slashes may be \".\", \"..\" or empty", id)
 	}
 	if err := rootfile.Check(program); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("there is no provider %s in %s; every full peer needs it", name, dir)
