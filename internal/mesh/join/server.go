@@ -48,7 +48,7 @@ type Config struct {
 }
 
 // Server admits new peers: it checks the token, gives the peer its ranges
-// and its record, and only then signs.
+// and its record, and only then hands out its certificates.
 type Server struct {
 	Config
 	slots chan struct{} // of maxJoins
