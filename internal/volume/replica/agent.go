@@ -25,7 +25,8 @@ func (e *Effects) addStep(a Action, copies ...Copy) {
 
 func (e *Effects) decideFiles(s Snapshot) {
 	for _, f := range s.Files {
-		if s.Record.hasRemoved(f.Copy) {
+		// Until it is replaced, the file may be what is left if the others are lost.
+		if s.Record.hasRemoved(f.Copy) && s.Record.countCopies(Copy.holdsData) >= s.Record.Want {
 			e.addStep(Delete, Copy{ID: f.Copy, Stamp: f.Stamp})
 		}
 	}
@@ -33,7 +34,7 @@ func (e *Effects) decideFiles(s Snapshot) {
 		if c.Machine != s.Machine {
 			continue
 		}
-		i := slices.IndexFunc(s.Files, func(f File) bool { return f.Copy == c.ID })
+		i := slices.IndexFunc(s.Files, func(f File) bool { return f.Copy == c.ID && f.Stamp != "" })
 		found := i >= 0 && s.Files[i].Stamp == c.Stamp
 		switch {
 		case c.State == New && i < 0:
@@ -75,31 +76,44 @@ func (e *Effects) decideSession(s Snapshot) {
 
 // decideFencing fences the current copies and opens with those that have answered. One is
 // enough to stop every earlier writer, which acknowledges nothing that a current copy lacks.
+//
+// Those that it leaves out are stale from then on, so it opens without a copy that can take
+// writes only if all are full.
 func (e *Effects) decideFencing(s Snapshot) {
-	var fenced []CopyID
+	var fenced, full []CopyID
+	var retries []Step
 	waiting := false
 	for _, c := range s.Record.Copies {
 		if !c.holdsData() {
 			continue
 		}
 		state, avoided := s.Session.findLink(c.ID).State, slices.Contains(s.Avoid, c.ID)
+		fence := Step{Action: Fence, Copies: []Copy{c}, Epoch: s.Record.Epoch}
 		switch {
 		case state == Fenced && c.Machine == s.Machine && s.Record.Dirty:
 			e.propose(Change{Op: OpOpen, Keep: []CopyID{c.ID}}) // no other is better, so failover waits for none
+			fenced = append(fenced, c.ID)
 		case state == Fenced:
 			fenced = append(fenced, c.ID)
+		case state == Full:
+			if full = append(full, c.ID); !avoided {
+				retries = append(retries, fence)
+			}
 		case state == "" || state == Failed && !avoided:
-			e.Steps = append(e.Steps, Step{Action: Fence, Copies: []Copy{c}, Epoch: s.Record.Epoch})
+			e.Steps = append(e.Steps, fence)
 		}
 		waiting = waiting || !avoided && (state == "" || state == Fencing)
 	}
-	if waiting || len(fenced) == 0 {
-		return
+	keep := slices.Concat(fenced, full)
+	switch {
+	case len(fenced) == 0 && len(full) < s.Record.countCopies(Copy.holdsData):
+		e.Steps = append(e.Steps, retries...) // somebody may have made room
+	case waiting || len(keep) == 0:
+	case s.Record.Dirty:
+		e.propose(Change{Op: OpOpen, Keep: keep[:1]})
+	default:
+		e.propose(Change{Op: OpOpen, Keep: keep})
 	}
-	if s.Record.Dirty {
-		fenced = fenced[:1]
-	}
-	e.propose(Change{Op: OpOpen, Keep: fenced})
 }
 
 func (e *Effects) decideServing(s Snapshot) {
@@ -122,7 +136,7 @@ func (e *Effects) decideServing(s Snapshot) {
 	}
 	if slices.ContainsFunc(r.Copies, func(c Copy) bool { return c.State == Current && isEqual(c) }) {
 		for _, c := range r.Copies {
-			if hasFailed(c, own.findLink(c.ID)) {
+			if hasFailed(c, own.findLink(c.ID)) || c.State == Current && c.Missing {
 				e.propose(Change{Op: OpStale, Copy: c.ID})
 			}
 		}

@@ -29,6 +29,12 @@ func TestDecide(t *testing.T) {
 	}{
 		{name: "failover waits only for the local copy", record: crashed, local: replica.Fenced, remote: replica.Fencing, want: open(1)},
 		{name: "and takes another if that fails", record: crashed, local: replica.Failed, remote: replica.Fenced, avoid: []replica.CopyID{1}, want: open(2)},
+		{name: "or is full", record: crashed, local: replica.Full, remote: replica.Fenced, want: open(2)},
+		{name: "a full copy does not replace one that is down", record: crashed, local: replica.Full, remote: replica.Failed, avoid: []replica.CopyID{1, 2}},
+		{name: "but is asked again", record: crashed, local: replica.Full, remote: replica.Failed, avoid: []replica.CopyID{2}, want: replica.Effects{
+			Steps: []replica.Step{{Action: replica.Fence, Copies: crashed.Copies[:1], Epoch: 5}},
+		}},
+		{name: "and kept if all are full", record: crashed, local: replica.Full, remote: replica.Full, want: open(1)},
 		{name: "a clean volume waits for all copies", record: clean, local: replica.Fenced, remote: replica.Fencing},
 		{name: "and keeps them", record: clean, local: replica.Fenced, remote: replica.Fenced, want: open(1, 2)},
 		{name: "but not one that is down", record: clean, local: replica.Fenced, remote: replica.Fencing, avoid: []replica.CopyID{2}, want: open(1)},

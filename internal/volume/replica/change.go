@@ -21,6 +21,7 @@ const (
 	OpRemove  Op = "Remove"  // removes Copy
 	OpAppoint Op = "Appoint" // makes Machine the writer, or none, and ends the session
 	OpRelease Op = "Release" // asks the writer to close its session
+	OpRetain  Op = "Retain"  // takes that back; a session that has begun to close still finishes
 )
 
 // The changes of a copy's machine.
@@ -78,7 +79,7 @@ func (r Record) Apply(by Actor, c Change) (Record, error) {
 	switch c.Op {
 	case OpWant, OpMove:
 		err = next.applyAsUser(by, c)
-	case OpAdd, OpRemove, OpAppoint, OpRelease:
+	case OpAdd, OpRemove, OpAppoint, OpRelease, OpRetain:
 		err = next.applyAsLeader(by, c)
 	case OpCreated, OpMissing, OpFound:
 		err = next.applyAsHolder(by, c)
@@ -163,7 +164,7 @@ func (r *Record) applyAsLeader(by Actor, c Change) error {
 		if r.Writer == "" {
 			return errors.New("the volume has no writer")
 		}
-		r.Release = true
+		r.Release = c.Op == OpRelease
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package replica_test
 
 import (
+	"math"
 	"reflect"
 	"slices"
 	"strconv"
@@ -56,6 +57,7 @@ func TestEachChangeIsOnlyForItsActor(t *testing.T) {
 		{serving, replica.Change{Op: replica.OpAppoint, Machine: "node2"}, leader},
 		{serving, replica.Change{Op: replica.OpAppoint, Machine: "node1"}, leader},
 		{serving, replica.Change{Op: replica.OpRelease}, leader},
+		{edit(serving, func(r *replica.Record) { r.Release = true }), replica.Change{Op: replica.OpRetain}, leader},
 		{makeRecord(replica.Current, replica.New), replica.Change{Op: replica.OpCreated, Copy: 2, Stamp: "x"}, holder},
 		{serving, replica.Change{Op: replica.OpMissing, Copy: 2}, holder},
 		{missing, replica.Change{Op: replica.OpFound, Copy: 2}, holder},
@@ -179,5 +181,16 @@ func TestACopyOfAnAdoptedFileStartsStale(t *testing.T) {
 	}
 	if _, err := replica.NewRecord(0, 2); err == nil {
 		t.Error("a volume without a size was made")
+	}
+}
+
+func TestASizeIsOneThatACopyCanHave(t *testing.T) {
+	for size, want := range map[int64]int64{1: 4096, 4096: 4096, 1e9: 1e9 + 1536, math.MaxInt64: 0} {
+		if r, err := replica.NewRecord(size, 2); r.Size != want || (err != nil) != (want == 0) {
+			t.Errorf("%d bytes: got %d, %v, want %d", size, r.Size, err, want)
+		}
+	}
+	if _, err := replica.AdoptFile(1e9, 2, "node1", "stamp"); err == nil {
+		t.Error("a file was adopted that ends within a block")
 	}
 }

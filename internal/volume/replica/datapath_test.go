@@ -27,6 +27,7 @@ type file struct {
 	epoch       replica.Epoch
 	cache, disk image
 	admitted    *conn // the one connection that it serves
+	hidden      bool  // it cannot be found for now, but an engine that has it open goes on
 }
 
 type requestKind int
@@ -52,6 +53,7 @@ type conn struct {
 	replies  []requestKind
 	greeted  bool // the writer has the answer to hello
 	broken   bool // refused, cut, or answered with an error
+	full     bool // the answer to hello said that there is no room
 	stalled  int  // until this step
 }
 
@@ -138,17 +140,26 @@ func (w *world) takeStep(m *machine, step replica.Step) {
 	s := m.session
 	switch step.Action {
 	case replica.Create:
-		if c := step.Copies[0]; !m.full && !slices.ContainsFunc(m.files, func(f *file) bool { return f.Copy == c.ID }) {
-			m.files = append(m.files, &file{File: replica.File{Copy: c.ID, Stamp: w.makeName()}})
-		}
+		w.createFile(m, step.Copies[0].ID)
 	case replica.Delete:
-		m.removeFile(step.Copies[0].Stamp)
+		m.removeFile(replica.File{Copy: step.Copies[0].ID, Stamp: step.Copies[0].Stamp})
 	case replica.Start:
 		m.session = &session{id: w.makeName(), phase: replica.Starting}
 	default:
 		if s != nil {
 			w.takeSessionStep(m, s, step)
 		}
+	}
+}
+
+// createFile may break off, and leave remains without a stamp.
+func (w *world) createFile(m *machine, id replica.CopyID) {
+	if m.removeFile(replica.File{Copy: id}); m.full || slices.ContainsFunc(m.files, func(f *file) bool { return f.Copy == id }) {
+		return
+	}
+	f := &file{File: replica.File{Copy: id}}
+	if m.files = append(m.files, f); !w.isUnlucky(8) {
+		f.Stamp = w.makeName()
 	}
 }
 
@@ -182,8 +193,13 @@ func (w *world) takeSessionStep(m *machine, s *session, step replica.Step) {
 			l.todo, l.Tracked = old.todo, true
 		}
 	case replica.Close:
-		s.phase = replica.Closing
+		if m.name != w.consumer { // else its pod has the device mounted
+			s.phase = replica.Closing
+		}
 	default:
+		if w.sound && m.name == w.consumer && s.phase == replica.Serving {
+			w.failf(podStopped, "on %s", m.name)
+		}
 		m.session = nil
 	}
 }
@@ -224,7 +240,7 @@ func (w *world) deliverRequest(c *conn) {
 	r, f := c.requests[0], c.to.findFile(c.stamp)
 	c.requests = c.requests[1:]
 	switch {
-	case f == nil:
+	case f == nil || f.hidden && r.kind == hello:
 		c.broken = true
 	case r.kind == hello && !w.admitsEpoch(f, c.epoch):
 		c.broken = true
@@ -235,7 +251,10 @@ func (w *world) deliverRequest(c *conn) {
 		if f.epoch, f.admitted = c.epoch, c; w.flaw != admitsUnflushed {
 			f.disk = f.cache
 		}
-	case c.to.full:
+		if w.flaw != fencesWithoutTrial {
+			c.broken, c.full = c.to.noEngine, c.to.full
+		}
+	case c.to.full || c.to.noEngine:
 		c.broken = true
 	case r.kind == write:
 		f.cache[r.block] = r.value
@@ -258,7 +277,9 @@ func (w *world) runLink(s *session, l *link) {
 		if l.waiting--; kind == flush && l.waiting == 0 {
 			l.unsafe = 0
 		}
-		if l.State == replica.Fencing {
+		if l.State == replica.Fencing && c.full {
+			l.State, c.from.failedAt[l.Copy] = replica.Full, w.now
+		} else if l.State == replica.Fencing {
 			l.State = replica.Fenced
 		}
 	case c.broken || !w.canReach(c):

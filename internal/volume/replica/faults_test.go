@@ -20,6 +20,8 @@ var faults = []fault{
 	{"suspend", func(_ *world, m *machine) { m.suspended = true }},
 	{"cut off", func(_ *world, m *machine) { m.cut = true }},
 	{"fill the disk", func(_ *world, m *machine) { m.full = true }},
+	{"break the engine", func(_ *world, m *machine) { m.noEngine = true }},
+	{"hide the files", func(_ *world, m *machine) { m.hideFiles(true) }},
 	{"drain", func(_ *world, m *machine) { m.draining = true }},
 	{"stop the daemon", func(_ *world, m *machine) { m.daemonOff, m.steps, m.proposal = true, nil, nil }},
 	{"restart the daemon", func(w *world, m *machine) { m.steps, m.proposal, m.seen = nil, nil, w.rand.IntN(len(w.records)) }},
@@ -138,6 +140,14 @@ func (w *world) raceProposal() {
 
 func (w *world) mend(m *machine) {
 	m.off, m.suspended, m.cut, m.full, m.draining, m.daemonOff, w.noQuorum = false, false, false, false, false, false, false
+	m.noEngine, m.seemsUp = false, false
+	m.hideFiles(false)
+}
+
+func (m *machine) hideFiles(hidden bool) {
+	for _, f := range m.files {
+		f.hidden = hidden
+	}
 }
 
 // runFaults runs with some kinds of fault, at some pace: with all of them at once no

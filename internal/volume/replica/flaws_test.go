@@ -34,6 +34,7 @@ const (
 	admitsUnflushed     flaw = "a copy admits a writer without a flush"
 	tracksFromDropOn    flaw = "writes that a dropped copy had not flushed are not tracked"
 	catchesUpUnflushed  flaw = "a catch-up ends without a flush"
+	fencesWithoutTrial  flaw = "a copy that cannot serve answers a fence like any other"
 )
 
 // The simulation can fail: without any one rule it finds the harm that the rule prevents.
@@ -43,26 +44,26 @@ func TestTheSimulationCatchesEachFlaw(t *testing.T) {
 		want rule
 		seed uint64 // where the search begins, to keep it short: renew it from the log when the model changes
 	}{
-		{dropsAtOnce, writeLost, 0},
-		{dropsWhileSyncing, writeLost, 83},
+		{dropsAtOnce, writeLost, 2},
+		{dropsWhileSyncing, writeLost, 100},
 		{ignoresAttempt, writeLost, 206},
-		{ignoresLastID, writeLost, 0},
-		{promotesEarly, writeLost, 2},
+		{ignoresLastID, writeLost, 28},
+		{promotesEarly, writeLost, 4},
 		{promotesStale, writeLost, 0},
-		{losesLastCurrent, noneCurrent, 5},
-		{ignoresDirty, readWentBack, 31},
-		{closesUnflushed, copiesDiffer, 4},
-		{resumesSession, readWentBack, 164},
-		{servesUnfenced, twoWriters, 34},
-		{trustsLostTracking, writeLost, 125},
-		{ignoresStamp, writeLost, 1},
-		{createsCurrent, writeLost, 3},
+		{losesLastCurrent, noneCurrent, 11},
+		{ignoresDirty, readWentBack, 85},
+		{closesUnflushed, copiesDiffer, 16},
+		{resumesSession, readWentBack, 192},
+		{servesUnfenced, twoWriters, 38},
+		{trustsLostTracking, writeLost, 1104},
+		{ignoresStamp, writeLost, 10},
+		{createsCurrent, writeLost, 4},
 		{admitsOldEpochs, twoWriters, 36},
 		{keepsOldConnections, readWentBack, 130},
-		{forgetsEpoch, twoWriters, 2852},
-		{admitsUnflushed, readWentBack, 50},
+		{forgetsEpoch, twoWriters, 9195},
+		{admitsUnflushed, readWentBack, 60},
 		{tracksFromDropOn, writeLost, 130},
-		{catchesUpUnflushed, writeLost, 11},
+		{catchesUpUnflushed, writeLost, 15},
 	} {
 		t.Run(string(c.flaw), func(t *testing.T) {
 			for seed := c.seed; seed < c.seed+10000; seed++ {

@@ -57,9 +57,10 @@ func (p *planner) isLasting(c Copy) bool {
 }
 
 // chooseSurplus returns a copy that is missing, or else the least useful of those without
-// which as many as are wanted are still available.
+// which as many as are wanted are still available. A missing one that is current is left to a
+// writer, which has reached another: those that seem up may have just died, and its disk may come back.
 func (p *planner) chooseSurplus() (worst Copy, ok bool) {
-	if i := slices.IndexFunc(p.Copies, func(c Copy) bool { return c.Missing }); i >= 0 {
+	if i := slices.IndexFunc(p.Copies, func(c Copy) bool { return c.Missing && (c.State != Current || p.Epoch == 0) }); i >= 0 {
 		return p.Copies[i], true // and its machine can take a new one
 	}
 	if len(p.Copies) <= p.Want {

@@ -109,8 +109,9 @@ func (p *planner) isAwaited(c Copy) bool {
 func (p *planner) planWriter() Change {
 	next := p.chooseWriter()
 	switch {
-	case next == p.Writer && (!p.Release || p.Session != "" && p.Releasing < Patience):
-		return Change{} // a session that was asked to close may have begun to, so it finishes
+	case next == p.Writer && !p.Release:
+	case next == p.Writer: // a pod may be using the session again, which so cannot close and must not be ended
+		return Change{Op: OpRetain}
 	case !p.Serving || !p.isUp(p.Writer) || p.Release && p.Releasing >= Patience:
 		return Change{Op: OpAppoint, Machine: next}
 	case !p.Release:
@@ -120,18 +121,21 @@ func (p *planner) planWriter() Change {
 }
 
 // chooseWriter returns the consumer. A volume without one has a writer only while copies
-// need one to catch up.
+// need one to catch up, or to be given up as missing.
 func (p *planner) chooseWriter() string {
 	if p.Consumer != "" {
 		return p.Consumer
 	}
-	canCatchUp := func(c Copy) bool {
-		return (c.State == Stale || c.State == Syncing) && !c.Missing && p.isUp(c.Machine)
+	needsWriter := func(c Copy) bool {
+		if c.Missing {
+			return c.State == Current
+		}
+		return (c.State == Stale || c.State == Syncing) && p.isUp(c.Machine)
 	}
 	available := p.countCopies(p.isAvailable)
 	mayDiffer := p.Dirty && !p.Serving && available > 1
 	switch {
-	case available == 0 || !mayDiffer && !slices.ContainsFunc(p.Copies, canCatchUp):
+	case available == 0 || !mayDiffer && !slices.ContainsFunc(p.Copies, needsWriter):
 		return ""
 	case p.isUp(p.Writer): // it may have tracked the changes
 		return p.Writer

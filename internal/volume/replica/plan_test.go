@@ -52,7 +52,8 @@ func TestPlan(t *testing.T) {
 		{"a failed replacement makes room", makeRecord(current, stale, stale), func(r *record, c *cluster) {
 			r.Want, c.Machines[0].Draining, c.Behind[2], c.Behind[3] = 1, true, time.Hour, time.Hour
 		}, remove(3)},
-		{"a wiped copy goes at once", two, func(r *record, _ *cluster) { r.Copies[1].Missing = true }, remove(2)},
+		{"a missing copy stays while it is current", two, func(r *record, _ *cluster) { r.Copies[1].Missing = true }, change(replica.OpAdd, "node4")},
+		{"and then goes at once", makeRecord(current, stale), func(r *record, _ *cluster) { r.Copies[1].Missing = true }, remove(2)},
 		{"the copy of a machine that left is rebuilt at once", two, func(_ *record, c *cluster) { c.Machines[1].Name = "node9" }, change(replica.OpAdd, "node4")},
 		{"a surplus copy goes from the fullest zone, and not the consumer's", makeRecord(current, current, current), func(*record, *cluster) {}, remove(3)},
 		{"none goes for the sake of one that is down", makeRecord(current, current, stale), loseNode2(0), verdict{}},
@@ -66,6 +67,7 @@ func TestPlan(t *testing.T) {
 		{"and replaced if it does not", two, func(r *record, c *cluster) {
 			c.Consumer, r.Release, c.Releasing = "node2", true, replica.Patience
 		}, change(replica.OpAppoint, "node2")},
+		{"but not if its pod is back", two, func(r *record, _ *cluster) { r.Release = true }, change(replica.OpRetain, "")},
 		{"failover waits for nothing", two, func(_ *record, c *cluster) {
 			c.Consumer, c.Machines[0].Up, c.Behind[1] = "node2", false, time.Hour
 		}, change(replica.OpAppoint, "node2")},

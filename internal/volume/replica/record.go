@@ -26,6 +26,7 @@ package replica
 
 import (
 	"fmt"
+	"math"
 	"slices"
 )
 
@@ -34,6 +35,8 @@ const (
 	MaxWant = 3
 	// maxSpare is how many copies may be on record beyond those wanted, while others are replaced.
 	maxSpare = 2
+	// blockSize divides the size of every copy.
+	blockSize = 4096
 )
 
 // Epoch numbers the sessions of a volume. A copy refuses an epoch below the highest that it has seen.
@@ -79,7 +82,7 @@ func (c Copy) holdsData() bool { return c.State == Current && !c.Missing }
 
 // Record is what the store has of a volume. No function changes one that it is given.
 type Record struct {
-	// Size is in bytes.
+	// Size is in bytes, and a multiple of 4096.
 	Size int64 `json:"size"`
 	// Want is the number of copies that the volume should have.
 	Want   int    `json:"want"`
@@ -102,15 +105,15 @@ type Record struct {
 	Dirty bool `json:"dirty,omitempty"`
 }
 
-// NewRecord returns the record of an empty volume. The leader places its copies.
+// NewRecord returns the record of an empty volume, its size rounded up to whole blocks. The leader places its copies.
 func NewRecord(size int64, want int) (Record, error) {
-	if size <= 0 {
-		return Record{}, fmt.Errorf("a volume cannot have %d bytes: ask for a size above 0", size)
+	if size <= 0 || size > math.MaxInt64-blockSize {
+		return Record{}, fmt.Errorf("a volume cannot have %d bytes: ask for a size above 0 and below 8 EiB", size)
 	}
 	if err := checkWant(want); err != nil {
 		return Record{}, err
 	}
-	return Record{Size: size, Want: want}, nil
+	return Record{Size: (size + blockSize - 1) / blockSize * blockSize, Want: want}, nil
 }
 
 // AdoptFile returns the record of a volume whose data are in one file, to which nothing writes any more.
@@ -118,6 +121,9 @@ func AdoptFile(size int64, want int, machine, stamp string) (Record, error) {
 	r, err := NewRecord(size, want)
 	if err != nil {
 		return Record{}, err
+	}
+	if r.Size != size {
+		return Record{}, fmt.Errorf("adopt a file of %d bytes: extend it to %d first, a multiple of %d", size, r.Size, blockSize)
 	}
 	if machine == "" || stamp == "" {
 		return Record{}, fmt.Errorf("adopt a file: its machine (%q) and its stamp (%q) are required", machine, stamp)

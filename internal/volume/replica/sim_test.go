@@ -25,6 +25,7 @@ const (
 	noneCurrent   rule = "no copy is current"
 	copiesDiffer  rule = "the current copies of a clean volume differ"
 	changeRefused rule = "a decision is refused"
+	podStopped    rule = "a pod gets errors without a fault"
 	stuck         rule = "the volume does not recover"
 )
 

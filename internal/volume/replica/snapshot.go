@@ -12,13 +12,15 @@ type Snapshot struct {
 	// Session is nil if none runs here.
 	Session *Session
 	// Avoid lists the copies that are not worth a new connection now: their machine is down,
-	// or the last attempt failed a moment ago. It paces retries; safety does not depend on it.
+	// or the last attempt failed or found it Full a moment ago. It paces retries; safety does not
+	// depend on it.
 	Avoid []CopyID
 }
 
 // File is a copy as its machine finds it.
 type File struct {
-	Copy  CopyID
+	Copy CopyID
+	// Stamp is empty if the copy is damaged, or is the remains of a Create.
 	Stamp string
 }
 
@@ -58,10 +60,11 @@ type Link struct {
 // LinkState is the state of a [Link].
 type LinkState string
 
-// The states of a link: the first two and Failed while a session starts, the last four afterwards.
+// The states of a link: the first three and Failed while a session starts, the last four afterwards.
 const (
 	Fencing LinkState = "Fencing" // the copy has not answered yet
-	Fenced  LinkState = "Fenced"  // it has recorded the epoch, cut older connections and flushed
+	Fenced  LinkState = "Fenced"  // it has recorded the epoch, cut older connections and flushed, and can serve
+	Full    LinkState = "Full"    // it is fenced, but has too little room for writes
 	Copying LinkState = "Copying" // it catches up
 	Equal   LinkState = "Equal"   // it is attached, and has every acknowledged write on its disk
 	Failed  LinkState = "Failed"  // writes and flushes wait until it is dropped
@@ -102,7 +105,7 @@ type Action string
 
 // The actions.
 const (
-	Create      Action = "Create"      // make a file of zeros with a new stamp, unless there is one
+	Create      Action = "Create"      // make a file of zeros with a new stamp, unless one has a stamp
 	Delete      Action = "Delete"      // delete the file
 	Start       Action = "Start"       // begin a session with a new ID
 	Fence       Action = "Fence"       // have the copy admit the epoch
@@ -110,6 +113,6 @@ const (
 	Drop        Action = "Drop"        // go on without the copy, if the link is still of that attempt
 	CopyChanged Action = "CopyChanged" // catch up by the tracked blocks; fails if they are no longer tracked
 	CopyWhole   Action = "CopyWhole"   // catch up by all blocks
-	Close       Action = "Close"       // take no more I/O, and flush
+	Close       Action = "Close"       // begin to close, without waiting; refused while the device is mounted
 	Stop        Action = "Stop"        // end the session at once; I/O that waits fails
 )

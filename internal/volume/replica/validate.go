@@ -44,8 +44,10 @@ func inferChange(a, b Record, role Role) Change {
 		return Change{Op: OpClose}
 	case !a.Release && b.Release:
 		return Change{Op: OpRelease}
-	case a.Writer != b.Writer || a.Session != b.Session || a.Release != b.Release:
+	case a.Writer != b.Writer || a.Session != b.Session:
 		return Change{Op: OpAppoint, Machine: b.Writer}
+	case a.Release != b.Release:
+		return Change{Op: OpRetain}
 	case len(b.Copies) > len(a.Copies):
 		return Change{Op: OpAdd, Machine: b.Copies[len(b.Copies)-1].Machine}
 	}

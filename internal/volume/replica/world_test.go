@@ -20,7 +20,9 @@ const (
 type machine struct {
 	name, zone string
 	// Each fault lasts until it is mended.
-	off, suspended, cut, full, draining, daemonOff bool
+	off, suspended, cut, full, noEngine, draining, daemonOff bool
+	// seemsUp says that the leader has not noticed yet that it is off.
+	seemsUp bool
 
 	files    []*file
 	session  *session
@@ -42,11 +44,11 @@ func (m *machine) findFile(stamp string) *file {
 	return nil
 }
 
-func (m *machine) removeFile(stamp string) {
-	if f := m.findFile(stamp); f != nil && f.admitted != nil {
+func (m *machine) removeFile(name replica.File) {
+	if f := m.findFile(name.Stamp); f != nil && f.admitted != nil {
 		f.admitted.broken = true
 	}
-	m.files = slices.DeleteFunc(m.files, func(f *file) bool { return f.Stamp == stamp })
+	m.files = slices.DeleteFunc(m.files, func(f *file) bool { return f.File == name })
 }
 
 // proposal is a compare-and-swap on its way. Its sender never learns the outcome.
@@ -67,6 +69,7 @@ type world struct {
 	names int
 	flaw  flaw
 	calm  bool      // faults have stopped
+	sound bool      // there has been none
 	log   io.Writer // may be nil
 	err   *violation
 	tally tally
@@ -210,7 +213,9 @@ func (w *world) decide(m *machine) {
 	}
 	s := replica.Snapshot{Machine: m.name, Record: w.records[m.seen], Session: m.session.describe()}
 	for _, f := range m.files {
-		s.Files = append(s.Files, f.File)
+		if !f.hidden {
+			s.Files = append(s.Files, f.File)
+		}
 	}
 	for _, c := range s.Record.Copies {
 		if at, failed := m.failedAt[c.ID]; failed && w.now < at+retryAfter || w.findMachine(c.Machine).off {
@@ -234,7 +239,7 @@ func (w *world) runLeader() {
 	for i, m := range w.machines {
 		c.Machines[i] = replica.Machine{
 			Name: m.name, Zone: m.zone, Draining: m.draining, Free: int64(toInt(!m.full)) * blocks,
-			Up: (m.isRunning() && !m.cut) != w.isUnlucky(50),
+			Up: (m.isRunning() && !m.cut || m.seemsUp) != w.isUnlucky(50),
 		}
 	}
 	for _, o := range r.Copies {
