@@ -1,10 +1,12 @@
 package volume_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"skein.dev/skein/internal/volume/copies"
@@ -19,6 +21,14 @@ func useBrokenEngine(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(dir, "qemu-storage-daemon"), []byte("#!/bin/sh\nexit 1\n"), 0o700))
 	t.Setenv("PATH", dir)
+}
+
+// expectAdmitted is for a Fence with that engine.
+func expectAdmitted(t *testing.T, err error) {
+	t.Helper()
+	if !errors.Is(err, copies.ErrNoEngine) {
+		t.Fatalf("got %v, want ErrNoEngine", err)
+	}
 }
 
 func TestAMissingEngineNamesItsPackage(t *testing.T) {
@@ -36,14 +46,14 @@ func TestAnOldEpochIsRefusedAlsoAfterACrash(t *testing.T) {
 	useBrokenEngine(t)
 	for _, credentials := range []copies.Credentials{{}, newCredentials(t)} {
 		c := startCopy(t, t.TempDir(), 4096, credentials)
-		must(t, copies.Fence(t.Context(), c.target, 7, credentials))
+		expectAdmitted(t, copies.Fence(t.Context(), c.target, 7, credentials))
 		for range 2 {
 			if err := copies.Fence(t.Context(), c.target, 6, credentials); !errors.Is(err, copies.ErrOldEpoch) {
 				t.Errorf("got %v, want ErrOldEpoch", err)
 			}
 			c.restart(t)
 		}
-		must(t, copies.Fence(t.Context(), c.target, 7, credentials))
+		expectAdmitted(t, copies.Fence(t.Context(), c.target, 7, credentials))
 	}
 }
 
@@ -71,7 +81,7 @@ func TestAWrongCertificateOrStampChangesNothing(t *testing.T) {
 	if record, err := copies.ReadRecord(c.cfg.Dir); err != nil || record.Epoch != 0 {
 		t.Errorf("got %+v, %v, want epoch 0", record, err)
 	}
-	must(t, copies.Fence(t.Context(), c.target, 1, ours))
+	expectAdmitted(t, copies.Fence(t.Context(), c.target, 1, ours))
 }
 
 func TestACopyHasOneGate(t *testing.T) {
@@ -123,4 +133,63 @@ func TestAttachSaysWhyItFailedAndLeavesNoGate(t *testing.T) {
 			t.Errorf("got %v, want ErrNotRunning", err)
 		}
 	}
+}
+
+func TestARefusalDoesNotTellTheStamp(t *testing.T) {
+	useBrokenEngine(t)
+	credentials := newCredentials(t)
+	c := startCopy(t, t.TempDir(), 4096, credentials)
+	wrong := c.target
+	wrong.Stamp = "other"
+	if err := copies.Fence(t.Context(), wrong, 1, credentials); !errors.Is(err, copies.ErrOtherCopy) || strings.Contains(err.Error(), string(c.target.Stamp)) {
+		t.Errorf("got %v, want ErrOtherCopy without the copy's stamp", err)
+	}
+}
+
+func TestAFenceTellsThatTheEngineIsBroken(t *testing.T) {
+	useBrokenEngine(t)
+	c := startCopy(t, t.TempDir(), 4096, copies.Credentials{})
+	if err := copies.Fence(t.Context(), c.target, 1, copies.Credentials{}); !errors.Is(err, copies.ErrNoEngine) {
+		t.Errorf("got %v, want ErrNoEngine", err)
+	}
+}
+
+func TestACopyWithoutAllItsDataServesNobody(t *testing.T) {
+	useBrokenEngine(t)
+	for name, damage := range map[string]func(string) error{
+		"deleted":   os.Remove,
+		"unstamped": func(path string) error { return os.Remove(filepath.Join(filepath.Dir(path), "stamp")) },
+		"truncated": func(path string) error { return os.Truncate(path, 4096) },
+		"extended":  func(path string) error { return os.Truncate(path, 3*4096) },
+	} {
+		c := startCopy(t, t.TempDir(), 2*4096, copies.Credentials{})
+		must(t, damage(c.path()))
+		_, readErr := copies.ReadStamp(c.cfg.Dir)
+		for _, err := range []error{readErr, copies.Fence(t.Context(), c.target, 1, copies.Credentials{})} {
+			if !errors.Is(err, copies.ErrDamaged) {
+				t.Errorf("%s: got %v, want ErrDamaged", name, err)
+			}
+		}
+	}
+}
+
+func TestStopEndsAGateThatTakesNoMoreCalls(t *testing.T) {
+	useBrokenEngine(t)
+	c := startCopy(t, t.TempDir(), 4096, copies.Credentials{})
+	pid, err := gate.FindPID(c.cfg.Gate.Dir)
+	must(t, err)
+	process, err := os.FindProcess(pid)
+	must(t, err)
+	must(t, process.Signal(syscall.SIGSTOP))
+	defer func() { _ = process.Kill() }() // if Stop could not
+	for range 1 << 16 {                   // until its backlog is full
+		conn, err := gate.Dial(t.Context(), c.cfg.Gate.Dir, "control.sock")
+		if err != nil {
+			break
+		}
+		must(t, conn.Close())
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	must(t, c.Stop(ctx))
 }

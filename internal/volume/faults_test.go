@@ -2,6 +2,7 @@ package volume_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"os"
@@ -32,7 +33,7 @@ func TestAKilledWriterLosesNoAcknowledgedWrite(t *testing.T) {
 				t.Errorf("got %v, want EIO", err)
 			}
 			for _, c := range r.copies {
-				must(t, copies.Fence(t.Context(), c.target, 2, r.cfg.Credentials))
+				r.fence(t, c, 2)
 				l.expectIn(t, c)
 			}
 			waitFor(t, "the gate's end", func() bool { _, err := r.Observe(t.Context()); return errors.Is(err, gate.ErrNotRunning) })
@@ -107,7 +108,7 @@ func TestANewerEpochCutsAWriterThatIsConnected(t *testing.T) {
 	signalGate(t, r.cfg.Gate, syscall.SIGSTOP)
 	write := beginWrite(r.device, 0, fill(7, blockSize))
 	for _, c := range r.copies {
-		must(t, copies.Fence(t.Context(), c.target, 2, r.cfg.Credentials))
+		r.fence(t, c, 2)
 	}
 	signalGate(t, r.cfg.Gate, syscall.SIGCONT)
 	r.waitForState(t, r.copies[0], writer.Failed)
@@ -167,14 +168,80 @@ func TestCloseWaitsForAFailedCopyUntilItIsDropped(t *testing.T) {
 	r := newRig(t, t.TempDir(), t.TempDir()).attach(t)
 	must(t, await(t, beginWrite(r.device, 0, fill(7, blockSize))))
 	must(t, r.copies[1].Stop(t.Context()))
-	closed := make(chan error, 1)
-	go func() { closed <- r.Close(t.Context()) }()
-	expectWaiting(t, closed)
-	r.drop(t, r.copies[1])
-	must(t, await(t, closed))
-	if _, err := r.Device(t.Context()); err == nil {
-		t.Error("a closed writer has a device")
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	for range 2 { // by the one loop that must also drop the copy
+		must(t, r.Close(ctx))
 	}
+	r.waitForState(t, r.copies[1], writer.Failed)
+	time.Sleep(500 * time.Millisecond)
+	if status, err := r.Observe(ctx); err != nil || !status.Closing || status.Closed {
+		t.Errorf("got %+v, %v, want Closing and not Closed", status, err)
+	}
+	if _, err := r.Device(ctx); err == nil {
+		t.Error("a closing writer has a device")
+	}
+	r.drop(t, r.copies[1])
+	r.close(t)
+}
+
+func TestDeviceEndsWithItsContextWhileACopyHasFailed(t *testing.T) {
+	needEngine(t)
+	for name, goOn := range map[string]func(testing.TB, *rig){
+		"and comes after a drop": func(tb testing.TB, r *rig) {
+			tb.Helper()
+			r.drop(tb, r.copies[1])
+			device, err := r.Device(tb.Context())
+			must(tb, err)
+			must(tb, await(tb, beginWrite(device, 0, fill(8, blockSize))))
+		},
+		"and a stop leaves none": func(tb testing.TB, r *rig) {
+			tb.Helper()
+			ctx, cancel := context.WithTimeout(tb.Context(), patience)
+			defer cancel()
+			before := countOrphanLoops()
+			must(tb, r.Stop(ctx))
+			waitFor(tb, "the device to go", func() bool { return countOrphanLoops() <= before })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, t.TempDir(), t.TempDir())
+			_, err := writer.Attach(t.Context(), r.cfg)
+			must(t, err)
+			must(t, r.copies[1].Stop(t.Context()))
+			r.waitForState(t, r.copies[1], writer.Failed)
+
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			done := make(chan error, 1)
+			go func() { _, err := r.Device(ctx); done <- err }()
+			if err := await(t, done); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("got %v, want a device or the context's end", err)
+			}
+			goOn(t, r)
+		})
+	}
+}
+
+// countOrphanLoops counts the loop devices on a file that was a mount of its own, and is unmounted.
+func countOrphanLoops() (n int) {
+	settings, _ := filepath.Glob("/sys/block/loop*/loop/backing_file")
+	for _, setting := range settings {
+		if name, _ := os.ReadFile(setting); string(name) == "/\n" {
+			n++
+		}
+	}
+	return n
+}
+
+func TestAFenceTellsThatAThinCopyHasNoRoom(t *testing.T) {
+	needEngine(t)
+	r := newRig(t, mountTemporary(t, "tmpfs", "tmpfs", "size=4m"), mountTemporary(t, "tmpfs", "tmpfs", "size=40m"))
+	fillDisk(t, r.copies[0])
+	if err := copies.Fence(t.Context(), r.copies[0].target, 1, r.cfg.Credentials); !errors.Is(err, copies.ErrNoRoom) {
+		t.Errorf("got %v, want ErrNoRoom", err)
+	}
+	must(t, copies.Fence(t.Context(), r.copies[1].target, 1, r.cfg.Credentials))
 }
 
 // Without serializeRequests the engine mixes up their data.

@@ -114,10 +114,27 @@ func (r *rig) beginCatchUp(tb testing.TB, c *testCopy, how writer.CatchUp) {
 	must(tb, r.CatchUp(tb.Context(), how))
 }
 
+func (r *rig) fence(tb testing.TB, c *testCopy, epoch uint64) {
+	tb.Helper()
+	if err := copies.Fence(tb.Context(), c.target, epoch, r.cfg.Credentials); !errors.Is(err, copies.ErrNoRoom) {
+		must(tb, err)
+	}
+}
+
+func (r *rig) close(tb testing.TB) {
+	tb.Helper()
+	must(tb, r.Close(tb.Context()))
+	waitFor(tb, "the writer to close", func() bool {
+		status, err := r.Observe(tb.Context())
+		must(tb, err)
+		return status.Closed
+	})
+}
+
 // closeAndCompare closes the writer, and expects all copies to be equal.
 func (r *rig) closeAndCompare(tb testing.TB) {
 	tb.Helper()
-	must(tb, r.Close(tb.Context()))
+	r.close(tb)
 	want := r.copies[0].read(tb)
 	for i, c := range r.copies[1:] {
 		if !bytes.Equal(c.read(tb), want) {
@@ -129,7 +146,7 @@ func (r *rig) closeAndCompare(tb testing.TB) {
 // findProcesses returns the ids of a gate and its engine.
 func findProcesses(tb testing.TB, cfg gate.Config) (gatePID, enginePID int) {
 	tb.Helper()
-	gatePID, err := gate.FindPID(tb.Context(), cfg.Dir)
+	gatePID, err := gate.FindPID(cfg.Dir)
 	must(tb, err)
 	lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", gatePID))
 	must(tb, err)

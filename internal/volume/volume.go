@@ -19,5 +19,7 @@ import (
 // RunGate is the main function of the program that gate.Config names. The process must exit when it
 // returns. Each volume runs up to two on a machine, so the program should import little else.
 func RunGate(ctx context.Context) error {
-	return gate.Run(ctx, map[gate.Role]func(context.Context, *gate.Process) error{copies.Role: copies.Run, writer.Role: writer.Run})
+	return gate.Run(ctx, map[gate.Role]func(context.Context, *gate.Process) error{
+		copies.Role: copies.Run, writer.Role: writer.Run, writer.LoopRole: writer.RunLoop,
+	})
 }

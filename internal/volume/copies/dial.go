@@ -42,13 +42,13 @@ func (c *Conn) Close() error {
 }
 
 // Dial makes the caller the copy's only writer: it cuts the one before, also one of the same epoch.
-// ctx bounds the admission only. Refusals wrap ErrOldEpoch or ErrOtherCopy.
+// ctx bounds the admission only. Refusals may wrap ErrOldEpoch, ErrOtherCopy, ErrDamaged or ErrNoEngine.
 func Dial(ctx context.Context, t Target, epoch uint64, c Credentials) (*Conn, error) {
 	return connect(ctx, t, hello{Record: Record{t.Stamp, epoch}}, c)
 }
 
-// Fence is a Dial that hangs up. When it returns nil, the copy's file is durable and no earlier
-// writer can change it.
+// Fence is a Dial that hangs up. When it returns nil or ErrNoRoom, the copy's file is whole and
+// durable, no earlier writer can change it, and an engine has opened it. It reads none of the blocks.
 func Fence(ctx context.Context, t Target, epoch uint64, c Credentials) error {
 	conn, err := connect(ctx, t, hello{Record{t.Stamp, epoch}, true}, c)
 	if err != nil {
@@ -104,11 +104,8 @@ func (c *Conn) askAdmission(h hello) error {
 	if err := readMessage(c, &w); err != nil {
 		return err
 	}
-	if err := checkAdmission(w.Record, h.Record); err != nil {
-		return err
-	}
 	if w.Error != "" {
-		return errors.New(w.Error)
+		return refusalError{w.Error, w.Code}
 	}
 	c.Size = w.Size
 	if local, ok := c.ReadWriter.(*net.UnixConn); ok && !h.FenceOnly {

@@ -31,7 +31,7 @@ func (e *export) close() {
 func (s *service) startExport(ctx context.Context) (*export, error) {
 	engine, err := s.startEngine()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", ErrNoEngine, err)
 	}
 	s.engine = engine
 	defer context.AfterFunc(ctx, engine.Kill)()
@@ -42,7 +42,7 @@ func (s *service) startExport(ctx context.Context) (*export, error) {
 		e.close()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the copy's engine does not serve, see the log in %s: %w", s.cfg.Gate.Dir, err)
+		return nil, fmt.Errorf("%w, see the log in %s: %w", ErrNoEngine, s.cfg.Gate.Dir, err)
 	}
 	return e, nil
 }

@@ -27,7 +27,16 @@ var (
 	ErrOldEpoch = errors.New("the writer's epoch is too old")
 	// ErrOtherCopy is wrapped when the copy that answers has another stamp.
 	ErrOtherCopy = errors.New("another copy answered")
+	// ErrNoEngine is wrapped when a copy has admitted the epoch, but its engine does not start.
+	ErrNoEngine = errors.New("the copy's engine does not serve")
+	// ErrNoRoom is wrapped by Fence when a copy is fenced and can serve, but is likely to fail at a write.
+	ErrNoRoom = errors.New("the copy's disk is nearly full")
 )
+
+// listRefusals returns the errors that keep their identity in a welcome, by their codes.
+func listRefusals() map[string]error {
+	return map[string]error{"oldEpoch": ErrOldEpoch, "otherCopy": ErrOtherCopy, "noEngine": ErrNoEngine, "noRoom": ErrNoRoom, "damaged": ErrDamaged}
+}
 
 type hello struct {
 	Record
@@ -35,22 +44,28 @@ type hello struct {
 	FenceOnly bool `json:"fenceOnly,omitempty"`
 }
 
+// welcome never has the stamp, which a writer must know.
 type welcome struct {
-	Record
 	Size  int64  `json:"size,omitempty"`
 	Error string `json:"error,omitempty"`
+	Code  string `json:"code,omitempty"`
 }
 
-// checkAdmission is the rule by which a copy admits a writer.
-func checkAdmission(has, asked Record) error {
-	switch {
-	case asked.Stamp != has.Stamp:
-		return fmt.Errorf("%w: %s, not %s", ErrOtherCopy, has.Stamp, asked.Stamp)
-	case asked.Epoch < has.Epoch:
-		return fmt.Errorf("%w: %d, and the copy is at %d", ErrOldEpoch, asked.Epoch, has.Epoch)
+func describeRefusal(err error) welcome {
+	w := welcome{Error: err.Error()}
+	for code, known := range listRefusals() {
+		if errors.Is(err, known) {
+			w.Code = code
+		}
 	}
-	return nil
+	return w
 }
+
+// refusalError is a copy's error at the writer's end.
+type refusalError struct{ text, code string }
+
+func (e refusalError) Error() string { return e.text }
+func (e refusalError) Unwrap() error { return listRefusals()[e.code] }
 
 // writeMessage sends JSON after its length, so that the reader takes no byte of what follows.
 func writeMessage(w io.Writer, message any) error {

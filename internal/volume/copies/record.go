@@ -17,12 +17,15 @@ import (
 const (
 	// DataFile has the volume's blocks, and nothing else.
 	DataFile = "data"
-	// stampFile is made last: without it the directory is the remains of a Create.
+	// stampFile has the stamp and the size. It is made last: without it the directory is the remains of a Create.
 	stampFile = "stamp"
 	// epochPrefix begins the name of an empty file, and the epoch ends it. A rename needs no
 	// free block, so a copy on a full disk can still be fenced.
 	epochPrefix = "epoch-"
 )
+
+// ErrDamaged is wrapped when a directory has only parts of a copy, such as the remains of a Create.
+var ErrDamaged = errors.New("remove it, and rebuild it from another")
 
 // blockSize divides the size of every copy.
 const blockSize = 4096
@@ -67,7 +70,7 @@ func createFiles(dir string, size int64, thin bool, stamp Stamp) error {
 	if err := atomicfile.WriteSynced(formatEpochPath(dir, 0), nil, 0o600); err != nil {
 		return err
 	}
-	return atomicfile.WriteSynced(filepath.Join(dir, stampFile), []byte(stamp), 0o600)
+	return atomicfile.WriteSynced(filepath.Join(dir, stampFile), fmt.Appendf(nil, "%s %d\n", stamp, size), 0o600)
 }
 
 func allocateFile(path string, size int64, thin bool) error {
@@ -86,11 +89,38 @@ func allocateFile(path string, size int64, thin bool) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
+// ReadStamp returns the stamp of the copy in dir, if its data have the size with which it was made.
+// It may be called while the gate runs, whose engine would not notice that its file was deleted.
+// It wraps os.ErrNotExist only if there is no dir.
+func ReadStamp(dir string) (Stamp, error) {
+	if _, err := os.Stat(dir); err != nil {
+		return "", fmt.Errorf("read copy: %w", err)
+	}
+	text, err := os.ReadFile(filepath.Join(dir, stampFile))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return "", fmt.Errorf("read copy: %w", err)
+	}
+	var stamp Stamp
+	var size int64
+	if _, err := fmt.Sscanf(string(text), "%s %d\n", &stamp, &size); err != nil {
+		return "", fmt.Errorf("the copy in %s has no stamp: %w", dir, ErrDamaged)
+	}
+	switch data, err := os.Stat(filepath.Join(dir, DataFile)); {
+	case errors.Is(err, os.ErrNotExist):
+		return "", fmt.Errorf("the copy in %s has lost its data: %w", dir, ErrDamaged)
+	case err != nil:
+		return "", fmt.Errorf("read copy: %w", err)
+	case data.Size() != size:
+		return "", fmt.Errorf("the copy in %s has %d bytes instead of %d: %w", dir, data.Size(), size, ErrDamaged)
+	}
+	return stamp, nil
+}
+
 // ReadRecord reads the record of the copy in dir. While its gate runs, ask that instead.
 func ReadRecord(dir string) (Record, error) {
-	stamp, err := os.ReadFile(filepath.Join(dir, stampFile))
+	stamp, err := ReadStamp(dir)
 	if err != nil {
-		return Record{}, fmt.Errorf("read copy: %w", err)
+		return Record{}, err
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -102,12 +132,12 @@ func ReadRecord(dir string) (Record, error) {
 			epochs = append(epochs, epoch)
 		}
 	}
-	if len(epochs) == 1 && len(stamp) > 0 {
+	if len(epochs) == 1 {
 		if epoch, err := strconv.ParseUint(epochs[0], 10, 64); err == nil {
-			return Record{Stamp(stamp), epoch}, nil
+			return Record{stamp, epoch}, nil
 		}
 	}
-	return Record{}, fmt.Errorf("the copy in %s has lost its stamp or its epoch: remove it, and rebuild it from another", dir)
+	return Record{}, fmt.Errorf("the copy in %s has lost its epoch: %w", dir, ErrDamaged)
 }
 
 // raiseEpoch makes epoch durable, unless the copy is at a higher one. It goes by the disk, where an

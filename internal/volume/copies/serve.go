@@ -1,7 +1,9 @@
 package copies
 
 import (
+	"cmp"
 	"context"
+	"crypto/subtle"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -11,11 +13,14 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"time"
 
 	"skein.dev/skein/internal/volume/gate"
 	"skein.dev/skein/internal/volume/qsd"
 )
+
+var errDiskHangs = errors.New("the copy's disk does not answer")
 
 // service is a copy's gate.
 type service struct {
@@ -96,9 +101,9 @@ func (s *service) serveWriter(ctx context.Context, socket, conn net.Conn) {
 		return
 	}
 	export, err := s.admitWriter(ctx, h)
-	w := welcome{Record: s.readStatus().Record}
+	var w welcome
 	if err != nil {
-		w.Error = err.Error()
+		w = describeRefusal(err)
 	}
 	if export == nil {
 		_ = writeMessage(conn, w)
@@ -128,17 +133,17 @@ func (s *service) serveWriter(ctx context.Context, socket, conn net.Conn) {
 	_, _ = io.Copy(export.conn, conn)
 }
 
-// admitWriter records the epoch, cuts the writer before, and starts an engine unless h only fences.
+// admitWriter records the epoch, cuts the writer before, and starts an engine. If h only fences,
+// that is a trial: the writer may give up all other copies for this one.
 func (s *service) admitWriter(ctx context.Context, h hello) (*export, error) {
-	errDiskHangs := errors.New("the copy's disk does not answer")
+	if subtle.ConstantTimeCompare([]byte(h.Stamp), []byte(s.readStatus().Stamp)) != 1 {
+		return nil, ErrOtherCopy
+	}
 	select {
 	case s.admitting <- struct{}{}:
 		defer func() { <-s.admitting }()
 	case <-ctx.Done():
 		return nil, errDiskHangs
-	}
-	if err := checkAdmission(s.readStatus().Record, h.Record); err != nil {
-		return nil, err
 	}
 	if err := raiseEpoch(s.cfg.Dir, h.Epoch); err != nil {
 		return nil, err
@@ -147,18 +152,51 @@ func (s *service) admitWriter(ctx context.Context, h hello) (*export, error) {
 	s.status.Epoch = h.Epoch
 	s.mu.Unlock()
 	// Closing the connection would not do: the engine goes on with the requests that it has read.
-	if s.engine != nil {
-		s.engine.Kill()
-		select {
-		case <-s.engine.Ended():
-		case <-ctx.Done():
-			return nil, errDiskHangs
-		}
-	}
-	if err := syncFile(filepath.Join(s.cfg.Dir, DataFile)); err != nil || h.FenceOnly {
+	if err := s.endEngine(ctx); err != nil {
 		return nil, err
 	}
-	return s.startExport(ctx)
+	data := filepath.Join(s.cfg.Dir, DataFile)
+	if err := syncFile(data); err != nil {
+		return nil, err
+	}
+	export, err := s.startExport(ctx)
+	if err == nil && !h.FenceOnly {
+		return export, nil
+	}
+	if err == nil {
+		export.close()
+		err = checkRoom(data)
+	}
+	return nil, cmp.Or(s.endEngine(ctx), err)
+}
+
+// endEngine is called during an admission.
+func (s *service) endEngine(ctx context.Context) error {
+	if s.engine == nil {
+		return nil
+	}
+	s.engine.Kill()
+	select {
+	case <-s.engine.Ended():
+		return nil
+	case <-ctx.Done():
+		return errDiskHangs
+	}
+}
+
+// checkRoom wraps ErrNoRoom if the file has holes, and its disk little room to fill them.
+func checkRoom(path string) error {
+	const enough = 64 << 20
+	var file syscall.Stat_t
+	var disk syscall.Statfs_t
+	if err := errors.Join(syscall.Stat(path, &file), syscall.Statfs(path, &disk)); err != nil {
+		return fmt.Errorf("measure the room for %s: %w", path, err)
+	}
+	holes, free := max(0, file.Size-file.Blocks*512), disk.Bavail*uint64(disk.Bsize)
+	if disk.Blocks > 0 && free < uint64(min(holes, enough)) { // some file systems tell no size
+		return fmt.Errorf("%w: make room for %s", ErrNoRoom, path)
+	}
+	return nil
 }
 
 func syncFile(path string) error {

@@ -33,6 +33,7 @@ var (
 const (
 	controlSocket = "control.sock"
 	logFile       = "log"
+	aliveFile     = "alive" // the gate has a record lock on it, for which the kernel names the process
 	readyMark     = "ready"
 	pollInterval  = 10 * time.Millisecond
 )
@@ -53,6 +54,8 @@ type order struct {
 	Role     Role
 	Dir      string
 	Settings json.RawMessage
+	// IsChild says that the process works for the gate in Dir, and is none itself.
+	IsChild bool
 }
 
 // Start starts a gate in a session of its own, and returns when it serves. A gate that fails to
@@ -65,7 +68,7 @@ func Start(ctx context.Context, cfg Config, role Role, settings any) error {
 	if err != nil {
 		return fmt.Errorf("encode the gate's settings: %w", err)
 	}
-	cmd, ready, err := spawn(ctx, cfg, order{role, cfg.Dir, encoded})
+	cmd, ready, err := spawn(ctx, cfg, order{Role: role, Dir: cfg.Dir, Settings: encoded})
 	if err != nil {
 		return fmt.Errorf("start the %s's gate: %w", role, err)
 	}
@@ -134,12 +137,31 @@ func spawn(ctx context.Context, cfg Config, o order) (*exec.Cmd, *os.File, error
 // Stop kills the gate in dir, if there is one, and waits until it and its engine have ended.
 func Stop(ctx context.Context, dir string) error {
 	return poll(ctx, func() error {
-		pid, err := FindPID(ctx, dir)
+		pid, err := FindPID(dir)
 		if err == nil {
 			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended
 		}
 		return checkFree(dir)
 	})
+}
+
+// FindPID returns the process id of the gate in dir, also of one that hangs.
+func FindPID(dir string) (int, error) {
+	f, err := os.Open(filepath.Join(dir, aliveFile))
+	if err != nil {
+		return 0, fmt.Errorf("identify the gate: %w", err)
+	}
+	defer f.Close()
+	lock := syscall.Flock_t{Type: syscall.F_WRLCK}
+	switch err := syscall.FcntlFlock(f.Fd(), syscall.F_GETLK, &lock); {
+	case err != nil:
+		return 0, fmt.Errorf("identify the gate in %s: %w", dir, err)
+	case lock.Type == syscall.F_UNLCK:
+		return 0, fmt.Errorf("identify the gate in %s: %w", dir, ErrNotRunning)
+	case lock.Pid <= 0:
+		return 0, fmt.Errorf("the gate in %s runs in another PID namespace", dir)
+	}
+	return int(lock.Pid), nil
 }
 
 func waitUntilFree(ctx context.Context, dir string) error {

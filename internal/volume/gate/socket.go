@@ -41,31 +41,6 @@ func Call(ctx context.Context, dir string, request, result any) error {
 	return json.Unmarshal(a.Result, result)
 }
 
-// FindPID returns the process id of the gate in dir, also of one that hangs.
-func FindPID(ctx context.Context, dir string) (int, error) {
-	conn, err := Dial(ctx, dir, controlSocket)
-	if err != nil {
-		return 0, err
-	}
-	defer conn.Close()
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return 0, err
-	}
-	var peer *syscall.Ucred
-	var peerErr error
-	err = raw.Control(func(fd uintptr) {
-		peer, peerErr = syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED)
-	})
-	if err := errors.Join(err, peerErr); err != nil {
-		return 0, fmt.Errorf("identify the gate in %s: %w", dir, err)
-	}
-	if peer.Pid <= 0 {
-		return 0, fmt.Errorf("the gate in %s runs in another PID namespace", dir)
-	}
-	return int(peer.Pid), nil
-}
-
 // Dial connects to a socket in a gate's directory. It wraps ErrNotRunning if nobody listens.
 func Dial(ctx context.Context, dir, name string) (*net.UnixConn, error) {
 	var conn net.Conn

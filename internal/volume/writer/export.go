@@ -18,10 +18,11 @@ import (
 // random, so that the name alone identifies its loop device, from any mount namespace.
 const exportPrefix = "export-"
 
-// exportVolume has the engine show the volume as a file in dir. The gate never opens that file:
+func nameExport(dir string) string { return filepath.Join(dir, exportPrefix+rand.Text()) }
+
+// exportVolume has the engine show the volume as a file at path. The gate never opens that file:
 // when it is killed, closing it would wait for the engine, which waits for the gate.
-func exportVolume(monitor *qsd.Monitor, dir string) error {
-	path := filepath.Join(dir, exportPrefix+rand.Text())
+func exportVolume(monitor *qsd.Monitor, path string) error {
 	if err := atomicfile.Write(path, nil, 0o600); err != nil {
 		return fmt.Errorf("make the export's mount point: %w", err)
 	}
@@ -89,7 +90,7 @@ func removeExports(dir string) error {
 		return err
 	}
 	for _, export := range exports {
-		if err := clearLoop(export, 0); err != nil {
+		if err := clearLoop(export); err != nil {
 			return err
 		}
 		if err := unix.Unmount(export, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) {

@@ -13,8 +13,14 @@ import (
 	"skein.dev/skein/internal/volume/nbd"
 )
 
-// bufferSize lets a small request or reply pass in one system call.
-const bufferSize = 64 << 10
+const (
+	// bufferSize lets a small request or reply pass in one system call.
+	bufferSize = 64 << 10
+	// looks is how often a copy is looked at within Config.Silence.
+	looks = 5
+	// lastSilences is how many times that the last copies get.
+	lastSilences = 24
+)
 
 // pending is a request that waits for a copy.
 type pending struct {
@@ -66,8 +72,10 @@ func (ms *members) forward(m *member, p pending, payload *bufio.Reader) error {
 			return err
 		}
 	}
-	if err := passPayload(io.Discard, p.Request, payload); err != nil {
-		return err
+	if p.Command == nbd.Write {
+		if _, err := payload.Discard(int(p.Length)); err != nil {
+			return fmt.Errorf("read the data of a write: %w", err)
+		}
 	}
 	p.succeed(nil)
 	return nil
@@ -111,7 +119,7 @@ func (ms *members) send(m *member, p pending, payload *bufio.Reader) (taken bool
 	ms.mu.Unlock()
 
 	_, _ = m.out.Write(req.Append(m.out.AvailableBuffer())) // Flush has the error
-	if err := passPayload(m.out, req, payload); err != nil {
+	if err := m.passPayload(req, payload); err != nil {
 		return true, err
 	}
 	if err := m.out.Flush(); err != nil {
@@ -121,16 +129,18 @@ func (ms *members) send(m *member, p pending, payload *bufio.Reader) (taken bool
 }
 
 // passPayload takes all data of a write from the engine, even if they cannot be written.
-func passPayload(to io.Writer, req nbd.Request, from *bufio.Reader) error {
+func (m *member) passPayload(req nbd.Request, from *bufio.Reader) error {
 	if req.Command != nbd.Write {
 		return nil
 	}
 	for left := int(req.Length); left > 0; {
+		m.awaitingEngine.Add(1)
 		chunk, err := from.Peek(min(left, from.Size()))
+		m.awaitingEngine.Add(-1)
 		if err != nil {
 			return fmt.Errorf("read the data of a write: %w", err)
 		}
-		_, _ = to.Write(chunk)
+		_, _ = m.out.Write(chunk)
 		_, _ = from.Discard(len(chunk)) // they are buffered
 		left -= len(chunk)
 	}
@@ -201,7 +211,9 @@ func (ms *members) receiveReplies(m *member, conn io.Reader) error {
 		if !ms.settle(m, reply.Cookie) {
 			return net.ErrClosed
 		}
+		m.awaitingEngine.Add(1)
 		p.succeed(data)
+		m.awaitingEngine.Add(-1)
 	}
 }
 
@@ -220,21 +232,35 @@ func (ms *members) settle(m *member, cookie uint64) bool {
 // watchSilence fails m when it owes replies and sends none. It counts looks instead of reading the
 // clock, so that a writer that was itself paused does not blame its copies.
 func (ms *members) watchSilence(m *member, silence time.Duration) {
-	const looks = 5
 	ticker := time.NewTicker(silence / looks)
 	defer ticker.Stop()
-	for missed := 0; missed < looks; {
+	for {
 		select {
 		case <-m.cut:
 			return
 		case <-ticker.C:
+			ms.lookForSilence(m, silence)
 		}
-		ms.mu.Lock()
-		missed++
-		if m.heard || len(m.pending) == 0 {
-			missed, m.heard = 0, false
-		}
-		ms.mu.Unlock()
 	}
-	ms.fail(m, fmt.Errorf("no answer for %s", silence))
+}
+
+func (ms *members) lookForSilence(m *member, silence time.Duration) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	m.missed++
+	if m.heard || len(m.pending) == 0 || m.awaitingEngine.Load() > 0 {
+		m.missed, m.heard = 0, false
+	}
+	isAnswering := func(other *member) bool { return other.isAttachedLocked() && other.missed <= 1 }
+	switch {
+	case m.missed < looks:
+	case !m.isAttachedLocked() || slices.ContainsFunc(ms.places, isAnswering):
+		ms.failLocked(m, fmt.Errorf("no answer for %s", silence))
+	case m.missed >= looks*lastSilences: // all at once, so that none is given up for one that is as silent
+		for _, other := range ms.places {
+			if other.isAttachedLocked() {
+				ms.failLocked(other, fmt.Errorf("no answer for %s", silence*lastSilences))
+			}
+		}
+	}
 }

@@ -235,3 +235,53 @@ func TestChangesOfMembersThatAreRefused(t *testing.T) {
 		}
 	})
 }
+
+func TestASilentCopyIsAwaitedWhileNoOtherAnswers(t *testing.T) {
+	for name, loseOther := range map[string]func(*bench){
+		"it is the last":           func(b *bench) { b.mustDrop(newCopy("b", 1)) },
+		"the other is silent, too": func(b *bench) { go b.flush(b.places[1]); _, _ = nbd.ReadRequest(b.disks[1]) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBench(t)
+				loseOther(b)
+				b.ask(nbd.Write, 512)
+				time.Sleep(10 * silence)
+				b.expectState(0, Attached)
+				if got := b.readStatus().Copies[1]; got.State == Failed {
+					t.Errorf("got %+v, want it not to have failed", got)
+				}
+				time.Sleep(20 * silence) // but not for ever
+				b.expectState(0, Failed)
+				b.expectReply(false)
+				b.mustDrop(newCopy("b", 1))
+			})
+		})
+	}
+}
+
+func TestAPausedEngineFailsNoCopy(t *testing.T) {
+	t.Run("within a write", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBench(t)
+			_, _ = b.engine.Write(nbd.Request{Command: nbd.Write, Length: 512}.Append(nil))
+			time.Sleep(50 * silence)
+			b.expectState(0, Attached)
+			_, _ = b.engine.Write(make([]byte, 512))
+			time.Sleep(2 * silence) // now it is the copy's turn
+			b.expectState(0, Failed)
+		})
+	})
+	t.Run("before a reply", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBench(t)
+			for range 2 {
+				_, _ = b.engine.Write(nbd.Request{Command: nbd.Flush}.Append(nil))
+				go answer(b.disks[0], 0, nil)
+				synctest.Wait()
+			}
+			time.Sleep(50 * silence)
+			b.expectState(0, Attached)
+		})
+	})
+}

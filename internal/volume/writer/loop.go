@@ -1,6 +1,7 @@
 package writer
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -10,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"skein.dev/skein/internal/volume/gate"
 )
 
 const (
@@ -18,61 +21,68 @@ const (
 	// sectorSize is that of local volumes, so that one kind can become the other.
 	sectorSize = 512
 	loopMajor  = 7
-	// releaseTimeout is for passing users of a device, such as udev.
-	releaseTimeout = 5 * time.Second
 )
 
-// attachLoop returns the loop device of the export in dir, a new one if it has none.
-func attachLoop(dir string) (string, error) {
-	exports, err := listExports(dir)
+// RunLoop attaches a loop device to the writer's export. Closing the export is a flush, in which no
+// signal ends the wait for a failed copy: neither the gate nor its caller may be caught in that.
+func RunLoop(_ context.Context, p *gate.Process) error {
+	exports, err := listExports(p.Dir)
 	if err != nil {
-		return "", err
+		return err
 	}
 	if len(exports) != 1 {
-		return "", fmt.Errorf("%s has %d exports instead of one: stop the writer", dir, len(exports))
-	}
-	if device := findLoop(exports[0]); device != "" {
-		return device, nil
+		return fmt.Errorf("%s has %d exports instead of one: stop the writer", p.Dir, len(exports))
 	}
 	file, err := os.OpenFile(exports[0], os.O_RDWR, 0)
 	if err != nil {
-		return "", fmt.Errorf("open the export: %w", err)
+		return fmt.Errorf("open the export: %w", err)
 	}
 	defer file.Close()
 	var fs unix.Statfs_t
 	if err := unix.Fstatfs(int(file.Fd()), &fs); err != nil || fs.Type != unix.FUSE_SUPER_MAGIC {
-		return "", fmt.Errorf("%s is not mounted here: the writer has ended, or runs in another mount namespace", exports[0])
+		return fmt.Errorf("%s is no longer mounted: stop the writer", exports[0])
 	}
 	for try := 1; ; try++ {
-		device, err := configureFreeLoop(file)
+		err := configureFreeLoop(file)
 		if err == nil {
-			return device, nil
+			return nil
 		}
 		if !errors.Is(err, unix.EBUSY) || try == attachTries {
-			return "", fmt.Errorf("attach the volume to a loop device (modprobe loop): %w", err)
+			return fmt.Errorf("attach the volume to a loop device (modprobe loop): %w", err)
 		}
 	}
 }
 
-func configureFreeLoop(file *os.File) (string, error) {
+func configureFreeLoop(file *os.File) error {
 	control, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer control.Close()
 	n, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
 	if err != nil {
-		return "", err
+		return err
 	}
 	path := "/dev/loop" + strconv.Itoa(n)
 	_ = unix.Mknod(path, unix.S_IFBLK|0o660, int(unix.Mkdev(loopMajor, uint32(n)))) // only a container's /dev lacks it
 	device, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer device.Close()
 	cfg := unix.LoopConfig{Fd: uint32(file.Fd()), Size: sectorSize, Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO}}
-	return path, unix.IoctlLoopConfigure(int(device.Fd()), &cfg)
+	if err := unix.IoctlLoopConfigure(int(device.Fd()), &cfg); err != nil {
+		return err
+	}
+	// The kernel may silently do without. Requests would then pass the limit of serializeRequests.
+	info, err := unix.IoctlLoopGetStatus64(int(device.Fd()))
+	if err == nil && info.Flags&unix.LO_FLAGS_DIRECT_IO == 0 {
+		err = errors.New("this kernel has no direct I/O from a loop device to FUSE")
+	}
+	if err != nil {
+		return errors.Join(err, detachLoop(device))
+	}
+	return nil
 }
 
 // findLoop returns the loop device that shows the export, or "". It opens none.
@@ -87,53 +97,57 @@ func findLoop(export string) string {
 	return ""
 }
 
-// clearLoop has the export's loop device, if there is one, go with its last user. With O_EXCL in
-// flags it refuses one that is mounted, and first writes what the kernel has cached of it.
-func clearLoop(export string, flags int) error {
+// openLoop opens the export's loop device, and returns nil if there is none. With O_EXCL in flags
+// it refuses one that is mounted, and keeps it from being mounted.
+func openLoop(export string, flags int) (*os.File, error) {
 	path := findLoop(export)
 	if path == "" {
-		return nil
+		return nil, nil
 	}
 	device, err := os.OpenFile(path, os.O_RDONLY|flags, 0)
 	if errors.Is(err, unix.ENXIO) { // it is going
-		return nil
+		return nil, nil
 	} else if err != nil {
-		return fmt.Errorf("release the volume's device, which must be unmounted: %w", err)
+		return nil, fmt.Errorf("release the volume's device, which must be unmounted: %w", err)
 	}
-	defer device.Close()
 	if findLoop(export) != path { // it went, and may be another's by now
-		return nil
+		return nil, device.Close()
 	}
-	if flags&os.O_EXCL != 0 {
-		if err := device.Sync(); err != nil {
-			return fmt.Errorf("flush the volume's device: %w", err)
-		}
-	}
+	return device, nil
+}
+
+// detachLoop has a loop device go with its last user.
+func detachLoop(device *os.File) error {
 	if err := unix.IoctlSetInt(int(device.Fd()), unix.LOOP_CLR_FD, 0); err != nil && !errors.Is(err, unix.ENXIO) {
-		return fmt.Errorf("release %s: %w", path, err)
+		return fmt.Errorf("release %s: %w", device.Name(), err)
 	}
 	return nil
 }
 
-// releaseLoop takes away the device of a writer that runs, and waits until it is gone. It is the
-// gate's job: no signal ends the kernel's wait for a flush, and a daemon that is caught in it could
-// not be replaced by one that drops the failed copy.
-func releaseLoop(dir string) error {
-	exports, err := listExports(dir)
-	if err != nil {
+// clearLoop detaches the loop device of an export whose engine has ended, if there is one.
+func clearLoop(export string) error {
+	device, err := openLoop(export, 0)
+	if device == nil {
 		return err
 	}
-	for _, export := range exports {
-		if err := clearLoop(export, os.O_EXCL); err != nil {
-			return err
+	defer device.Close()
+	return detachLoop(device)
+}
+
+// releaseLoop flushes, detaches and closes the device of a writer that runs, which may be nil, and
+// waits until it is gone. It is the gate's job: no signal ends the kernel's wait for a flush, and a
+// daemon that is caught in it could not be replaced by one that drops the failed copy.
+func releaseLoop(ctx context.Context, export string, device *os.File) error {
+	if device != nil {
+		if err := errors.Join(device.Sync(), detachLoop(device), device.Close()); err != nil {
+			return fmt.Errorf("take away the volume's device: %w", err)
 		}
-		deadline := time.After(releaseTimeout)
-		for device := findLoop(export); device != ""; device = findLoop(export) {
-			select {
-			case <-deadline:
-				return fmt.Errorf("a process still has %s open: end it, and close the writer again", device)
-			case <-time.After(10 * time.Millisecond):
-			}
+	}
+	for findLoop(export) != "" {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(50 * time.Millisecond):
 		}
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 var errClosed = errors.New("the writer is closed")
@@ -31,12 +32,15 @@ type member struct {
 
 	sending sync.Mutex // held while a request is written to out; taken before members.mu
 	out     *bufio.Writer
+	// awaitingEngine counts the goroutines that cannot serve the copy until the engine reads or writes.
+	awaitingEngine atomic.Int32
 
 	// Guarded by members.mu:
 	status  CopyStatus
 	conn    io.Closer // nil until it is connected
 	pending map[uint64]pending
 	heard   bool // a reply came, or none was due, since the last look for silence
+	missed  int  // the looks since then
 }
 
 func newMember(place int, status CopyStatus) *member {
@@ -47,6 +51,9 @@ func newMember(place int, status CopyStatus) *member {
 func (m *member) isCurrentLocked() bool {
 	return m != nil && (m.status.State == Attached || m.status.State == Failed)
 }
+
+// isAttachedLocked may be called on nil.
+func (m *member) isAttachedLocked() bool { return m != nil && m.status.State == Attached }
 
 func (m *member) isCut() bool {
 	select {
@@ -84,6 +91,10 @@ func (ms *members) readStatus() Status {
 func (ms *members) fail(m *member, reason error) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
+	ms.failLocked(m, reason)
+}
+
+func (ms *members) failLocked(m *member, reason error) {
 	if m.isCut() {
 		return
 	}

@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"os"
 	"strconv"
+	"sync"
+	"sync/atomic"
 
 	"skein.dev/skein/internal/volume/copies"
 	"skein.dev/skein/internal/volume/gate"
@@ -22,13 +24,19 @@ const volumeNode = "volume"
 type service struct {
 	cfg     Config
 	log     *slog.Logger
+	process *gate.Process
+	end     context.CancelCauseFunc // ends the gate
 	size    int64
+	export  string
 	members members
 	monitor *qsd.Monitor
 	// copying holds a token while a job runs.
 	copying chan struct{}
 	// generations count the bitmaps of each place. The member that tends a place owns its entry.
 	generations []int
+
+	device  sync.Mutex // held while the device is made, and while closing is set
+	closing atomic.Bool
 }
 
 // Run is the life of a writer's gate.
@@ -40,6 +48,7 @@ func Run(ctx context.Context, p *gate.Process) error {
 	s.members.places, s.generations = make([]*member, s.cfg.Places), make([]int, s.cfg.Places)
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
+	s.process, s.end, s.export = p, end, nameExport(p.Dir)
 	if err := removeExports(p.Dir); err != nil {
 		return err
 	}
@@ -50,7 +59,7 @@ func Run(ctx context.Context, p *gate.Process) error {
 			return err
 		}
 	}
-	if err := s.startEngine(p.Lock, end); err != nil {
+	if err := s.startEngine(); err != nil {
 		return err
 	}
 	for place := range s.cfg.Places {
@@ -58,7 +67,7 @@ func Run(ctx context.Context, p *gate.Process) error {
 			return err
 		}
 	}
-	if err := exportVolume(s.monitor, p.Dir); err != nil {
+	if err := exportVolume(s.monitor, s.export); err != nil {
 		return err
 	}
 	for _, m := range s.members.places[:len(s.cfg.Copies)] {
@@ -89,10 +98,10 @@ func (s *service) dialMember(ctx context.Context, m *member, t copies.Target) er
 
 // startEngine starts the engine with a graph that never changes. Each place has two NBD nodes: a
 // child of the quorum, and a target for catch-ups, which cannot share a node with a FUSE export.
-// The quorum needs all its children, so a write fails if the gate does. end is called if either does.
-func (s *service) startEngine(lock *os.File, end context.CancelCauseFunc) error {
+// The quorum needs all its children, so a write fails if the gate does. The gate ends with the engine.
+func (s *service) startEngine() error {
 	var cmd qsd.Command
-	cmd.Inherit(lock)
+	cmd.Inherit(s.process.Lock)
 	var children []string
 	for place := range s.cfg.Places {
 		child := "place" + strconv.Itoa(place)
@@ -113,7 +122,7 @@ func (s *service) startEngine(lock *os.File, end context.CancelCauseFunc) error 
 				if err == nil {
 					err = s.members.serveEngine(conn, place, name != child)
 				}
-				end(fmt.Errorf("serve the engine: %w", err))
+				s.end(fmt.Errorf("serve the engine: %w", err))
 			}()
 		}
 	}
@@ -135,7 +144,7 @@ func (s *service) startEngine(lock *os.File, end context.CancelCauseFunc) error 
 
 func nameTarget(place int) string { return "target" + strconv.Itoa(place) }
 
-func (s *service) handleRequest(ctx context.Context, r request) (Status, error) {
+func (s *service) handleRequest(ctx context.Context, r request) (any, error) {
 	var err error
 	switch {
 	case r.Drop != nil:
@@ -143,11 +152,53 @@ func (s *service) handleRequest(ctx context.Context, r request) (Status, error) 
 	case r.CatchUp != nil:
 		err = s.beginCatchUp(ctx, *r.CatchUp)
 	case r.Close:
-		if err = releaseLoop(s.cfg.Gate.Dir); err == nil {
-			s.members.close()
-		}
+		err = s.beginClose(ctx)
+	case r.Device:
+		return s.makeDevice(ctx)
 	}
 	status := s.members.readStatus()
-	status.Epoch = s.cfg.Epoch
+	status.Epoch, status.Closing = s.cfg.Epoch, s.closing.Load()
 	return status, err
+}
+
+func (s *service) makeDevice(ctx context.Context) (string, error) {
+	s.device.Lock()
+	defer s.device.Unlock()
+	if s.closing.Load() {
+		return "", errClosed
+	}
+	if device := findLoop(s.export); device != "" {
+		return device, nil
+	}
+	if err := s.process.RunChild(ctx, LoopRole); err != nil {
+		return "", err
+	}
+	if device := findLoop(s.export); device != "" {
+		return device, nil
+	}
+	return "", errors.New("another program has detached the volume's loop device: try again")
+}
+
+// beginClose does not wait, because its caller may be the one who has to drop a failed copy.
+func (s *service) beginClose(ctx context.Context) error {
+	if s.closing.Load() {
+		return nil
+	}
+	if !s.device.TryLock() {
+		return errors.New("the volume's device is being made or released: close the writer again")
+	}
+	defer s.device.Unlock()
+	device, err := openLoop(s.export, os.O_EXCL)
+	if err != nil {
+		return err
+	}
+	s.closing.Store(true)
+	go func() {
+		if err := releaseLoop(ctx, s.export, device); err != nil {
+			s.end(err)
+			return
+		}
+		s.members.close()
+	}()
+	return nil
 }

@@ -18,8 +18,12 @@ import (
 	"skein.dev/skein/internal/volume/qsd"
 )
 
-// Role is that of a writer's gate.
-const Role gate.Role = "writer"
+const (
+	// Role is that of a writer's gate.
+	Role gate.Role = "writer"
+	// LoopRole is that of its child, which makes the device.
+	LoopRole gate.Role = "loop"
+)
 
 const maxPlaces = 5 // three copies, and two that replace some of them
 
@@ -37,9 +41,10 @@ type Config struct {
 	// Each costs every write and flush a round trip to the gate, also while it is empty.
 	Places int
 	// Silence is how long a copy may leave all requests unanswered before it has failed: 5 s by default.
+	// While no other attached copy answers, nothing is gained by that, and it has 24 times as long.
 	Silence time.Duration
-	// Checkpoint is how often each copy is flushed, which finds an idle one that has failed and
-	// empties its set of changes: 5 s by default.
+	// Checkpoint is how often each copy is flushed, which empties its set of changes: 5 s by default.
+	// That finds an idle copy whose process or link has failed, but does not touch its disk.
 	Checkpoint time.Duration
 }
 
@@ -91,22 +96,25 @@ type CopyStatus struct {
 // Status is what a writer reports.
 type Status struct {
 	Epoch uint64 `json:"epoch"`
+	// Closing says that Close was accepted. It stays true.
+	Closing bool `json:"closing"`
 	// Closed says that no more is written, and that the copies that are not Dropped are equal and durable.
 	Closed bool `json:"closed"`
 	// Copies lacks those that were dropped and whose place another has taken.
 	Copies []CopyStatus `json:"copies"`
 }
 
-// request is a call of the gate. The empty one only asks for the Status, which all return.
+// request is a call of the gate. The empty one only asks for the Status, which all but Device return.
 type request struct {
 	Drop    *Copy    `json:"drop,omitempty"`
 	CatchUp *CatchUp `json:"catchUp,omitempty"`
 	Close   bool     `json:"close,omitempty"`
+	Device  bool     `json:"device,omitempty"`
 }
 
 // Writer is the handle of a writer's gate, and holds no resource. Its methods wrap
-// gate.ErrNotRunning if the gate has ended. Observe, Drop and CatchUp never wait for I/O and may be
-// called at any time; Stop may interrupt Close; otherwise one call runs at a time.
+// gate.ErrNotRunning if the gate has ended. They may be called at any time, and end with their
+// context. Only Device waits for a failed copy.
 type Writer struct{ dir string }
 
 // Attach starts a writer. It fails unless all copies admit it; Stop then removes what is left.
@@ -149,16 +157,12 @@ func (w Writer) Observe(ctx context.Context) (Status, error) {
 	return status, err
 }
 
-// Device returns the path of the block device, which it makes if there is none.
+// Device returns the path of the block device, which it makes if there is none. Like a write, that
+// waits for a failed copy to be dropped. It fails once the writer is Closing.
 func (w Writer) Device(ctx context.Context) (string, error) {
-	status, err := w.Observe(ctx)
-	if err != nil {
-		return "", err
-	}
-	if status.Closed {
-		return "", errClosed
-	}
-	return attachLoop(w.dir)
+	var path string
+	err := gate.Call(ctx, w.dir, request{Device: true}, &path)
+	return path, err
 }
 
 // Drop lets I/O go on without a copy, which must be on record as stale by then. It does nothing
@@ -173,8 +177,9 @@ func (w Writer) CatchUp(ctx context.Context, c CatchUp) error {
 	return gate.Call(ctx, w.dir, request{CatchUp: &c}, nil)
 }
 
-// Close takes away the device, which must be unused, ends catch-ups and flushes the copies. Like a
-// write, it waits for a failed copy to be dropped. The writer reports Closed until Stop.
+// Close begins to take away the device, end catch-ups and flush the copies. It changes nothing if
+// the device is mounted or being made. The writer reports Closing until the device's last user has
+// gone and failed copies are dropped, and then also Closed until Stop.
 func (w Writer) Close(ctx context.Context) error {
 	return gate.Call(ctx, w.dir, request{Close: true}, nil)
 }
