@@ -2,12 +2,21 @@ package fence
 
 import (
 	"context"
+	"errors"
 	"testing"
 
 	"skein.dev/skein/api/fencing"
+	"skein.dev/skein/api/store"
 	"skein.dev/skein/raftstore"
 	"skein.dev/skein/raftstore/storetest"
 )
+
+// readOnlyStore refuses writes. The revision would not show that there was none: a new store writes by itself.
+type readOnlyStore struct{ store.Store }
+
+func (readOnlyStore) Propose(context.Context, store.Txn) (store.Result, error) {
+	return store.Result{}, errors.New("it has written to the store")
+}
 
 func TestWhoAsksForALeaseIsNotLost(t *testing.T) {
 	s, err := raftstore.Open(raftstore.Config{ServerID: "server-1", Name: "p1", Storage: storetest.Memory(), Bootstrap: true})
@@ -47,9 +56,8 @@ func TestWhoAsksForALeaseIsNotLost(t *testing.T) {
 	if again := record("p2"); again != first || !stands("p2", first) || stands("p2", other) {
 		t.Errorf("recorded at %d and %d", first, again)
 	}
-	before := s.Local().Revision()
-	if err := l.renewLease(ctx, "p1", fencing.Request{Unattended: true}); err != nil || s.Local().Revision() != before {
-		t.Errorf("the lease of a peer that was not lost: %v, revision %d, want %d", err, s.Local().Revision(), before)
+	if err := (Losses{readOnlyStore{s}}).renewLease(ctx, "p1", fencing.Request{Unattended: true}); err != nil {
+		t.Errorf("the lease of a peer that was not lost: %v", err)
 	}
 	if l.renewLease(ctx, "p2", fencing.Request{Unattended: true}) == nil || !stands("p2", first) {
 		t.Error("pods may run on that nobody looks after, on a machine that is taken for lost")
