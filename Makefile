@@ -89,10 +89,10 @@ select = $$($(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{
 check: lint ## lint, then the short tests; needs no root
 	$(AS_BUILT) $(GOTEST) $(AT_ONCE) -short . $(call select,./...,$(CONTAINERS) $(HEAVY) $(SLOW))
 
-# daemon is the slowest, so it starts first. gossip runs twice: few of its seeds run under the race detector.
+# daemon and raftstore are the slowest, so they start first. gossip runs twice: few of its seeds run under the race detector.
 test: build images ## all tests that need no containers; the light ones with the race detector
 	$(AS_BUILT) SKEIN_SIM_SEEDS=20 $(GOTEST) $(AT_ONCE) ./daemon ./gossip $(call select,$(HEAVY),$(CONTAINERS) $(CLUSTERS))
-	$(GOTEST) $(AT_ONCE) -race $(call select,./...,$(CONTAINERS) $(CLUSTERS) $(HEAVY))
+	$(GOTEST) $(AT_ONCE) -race ./raftstore $(call select,./...,$(CONTAINERS) $(CLUSTERS) $(HEAVY))
 
 test-cluster: build images engines ## the tests that run containers or a whole cluster, one package at a time
 	$(AS_BUILT) $(GOTEST) -count 1 -p 1 $(CLUSTERS) ./kubelet/real
