@@ -41,38 +41,38 @@ type latePeer struct{ made atomic.Pointer[peer] }
 
 // listHandlers returns the mesh's own paths of the API.
 func (l *latePeer) listHandlers(store *raftstore.Store) []apiserver.Handler {
-	links := l.route(func(p *peer) http.HandlerFunc { return p.linked.links.ServeHTTP })
-	schedule := l.route(func(p *peer) http.HandlerFunc { return p.protocols.schedule.ServeHTTP })
-	search := l.route(func(p *peer) http.HandlerFunc { return serveLogSearch(p.searcher, p.record.Name) })
+	links := l.routeRequests(func(p *peer) http.HandlerFunc { return p.linked.links.ServeHTTP })
+	schedule := l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.schedule.ServeHTTP })
+	search := l.routeRequests(func(p *peer) http.HandlerFunc { return serveLogSearch(p.searcher, p.record.Name) })
 	return []apiserver.Handler{
 		// A joiner has no certificate yet, only a token, which its handler checks.
-		{Path: identity.JoinPath, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.admitter.ServeHTTP }), Open: true},
-		{Path: identity.WitnessJoinPath, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.admitter.ServeWitnessJoin }), Open: true},
-		{Path: identity.WitnessPath, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.admitter.ServeWitnessRemoval })},
-		{Path: identity.WorkerPath, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.workers.ServeHTTP }), Open: true}, // its certificate may have expired
-		{Path: workers.PodsPath, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.workers.ServePods }), Open: true},
-		{Path: workers.ImagesPath + "/", Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.workers.ServeImages }), Open: true},
-		{Path: workers.RelayPath, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.workers.ServeRelay }), Open: true},
+		{Path: identity.JoinPath, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.admitter.ServeHTTP }), Open: true},
+		{Path: identity.WitnessJoinPath, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.admitter.ServeWitnessJoin }), Open: true},
+		{Path: identity.WitnessPath, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.admitter.ServeWitnessRemoval })},
+		{Path: identity.WorkerPath, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.workers.ServeHTTP }), Open: true}, // its certificate may have expired
+		{Path: workers.PodsPath, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.workers.ServePods }), Open: true},
+		{Path: workers.ImagesPath + "/", Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.workers.ServeImages }), Open: true},
+		{Path: workers.RelayPath, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.workers.ServeRelay }), Open: true},
 		{Path: clustersetapi.Path, Handler: links},
 		{Path: clustersetapi.Path + "/", Handler: links},
-		{Path: identity.TokensPath, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.tokens.ServeHTTP })},
-		{Path: setting.Path, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.settings.ServeHTTP })},
-		{Path: join.ReadmitPath, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.admitter.ServeReadmission })},
-		{Path: status.Path, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.status.ServeHTTP })},
+		{Path: identity.TokensPath, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.tokens.ServeHTTP })},
+		{Path: setting.Path, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.settings.ServeHTTP })},
+		{Path: join.ReadmitPath, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.admitter.ServeReadmission })},
+		{Path: status.Path, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.status.ServeHTTP })},
 		{Path: logsearch.Path, Handler: search},
 		{Path: loki.Path, Handler: search},
 		{Path: dashboard.OwnNamespacesPath, Handler: dashboard.OwnNamespaces(func(yield func(*rbacv1.RoleBinding) bool) { l.made.Load().api.RoleBindings()(yield) })},
-		{Path: rotation.Path, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.rotator.ServeHTTP })},
-		{Path: upgrade.Path, Handler: l.route(func(p *peer) http.HandlerFunc { return p.upgrader.server.ServeHTTP }), Unbounded: true},
-		{Path: backupfile.Path, Handler: l.route(func(p *peer) http.HandlerFunc { return p.protocols.snapshots.ServeHTTP }), Unbounded: true},
+		{Path: rotation.Path, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.rotator.ServeHTTP })},
+		{Path: upgrade.Path, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.upgrader.server.ServeHTTP }), Unbounded: true},
+		{Path: backupfile.Path, Handler: l.routeRequests(func(p *peer) http.HandlerFunc { return p.protocols.snapshots.ServeHTTP }), Unbounded: true},
 		{Path: PastRevisionPath, Handler: snapshot.PastRevisionServer{RevisionBefore: store.RevisionBefore}},
 		{Path: backup.Path, Handler: schedule},
 		{Path: backup.KeptPath, Handler: schedule},
 	}
 }
 
-// route returns a handler that passes each request to the one that find chooses.
-func (l *latePeer) route(find func(*peer) http.HandlerFunc) http.Handler {
+// routeRequests returns a handler that passes each request to the one that find chooses.
+func (l *latePeer) routeRequests(find func(*peer) http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { find(l.made.Load())(w, r) })
 }
 

@@ -29,7 +29,7 @@ func TestACatchUpByChangesMovesOnlyThose(t *testing.T) {
 		r.drop(t, c)
 		r.beginCatchUp(t, c, writer.CatchUp{})
 		total := r.waitForState(t, c, writer.Attached).Total
-		time.Sleep(5 * r.cfg.Checkpoint)
+		time.Sleep(5 * r.cfg.Checkpoint) // so that checkpoints pass before the next try
 		return total == 0
 	})
 	r.drop(t, c)

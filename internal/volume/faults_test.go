@@ -27,7 +27,7 @@ func TestAKilledWriterLosesNoAcknowledgedWrite(t *testing.T) {
 			r := newRig(t, t.TempDir(), t.TempDir(), t.TempDir()).attach(t)
 			l := startLoad(t, r.device, volumeSize)
 			signalEngine(t, r.copies[2].cfg.Gate, syscall.SIGSTOP) // so the kill meets a write that only two copies have
-			time.Sleep(100 * time.Millisecond)
+			time.Sleep(100 * time.Millisecond)                     // for a write to reach the stopped engine
 			signal(t, r.cfg.Gate, syscall.SIGKILL)
 			if err := l.wait(t); !errors.Is(err, syscall.EIO) {
 				t.Errorf("got %v, want EIO", err)
@@ -174,7 +174,7 @@ func TestCloseWaitsForAFailedCopyUntilItIsDropped(t *testing.T) {
 		must(t, r.Close(ctx))
 	}
 	r.waitForState(t, r.copies[1], writer.Failed)
-	time.Sleep(500 * time.Millisecond)
+	time.Sleep(500 * time.Millisecond) // a close that does not wait would end meanwhile
 	if status, err := r.Observe(ctx); err != nil || !status.Closing || status.Closed {
 		t.Errorf("got %+v, %v, want Closing and not Closed", status, err)
 	}

@@ -44,20 +44,20 @@ func (c *Conn) Close() error {
 // Dial makes the caller the copy's only writer: it cuts the one before, also one of the same epoch.
 // ctx bounds the admission only. Refusals may wrap ErrOldEpoch, ErrOtherCopy, ErrDamaged or ErrNoEngine.
 func Dial(ctx context.Context, t Target, epoch uint64, c Credentials) (*Conn, error) {
-	return connect(ctx, t, hello{Record: Record{t.Stamp, epoch}}, c)
+	return connectToCopy(ctx, t, hello{Record: Record{t.Stamp, epoch}}, c)
 }
 
 // Fence is a Dial that hangs up. When it returns nil or ErrNoRoom, the copy's file is whole and
 // durable, no earlier writer can change it, and an engine has opened it. It reads none of the blocks.
 func Fence(ctx context.Context, t Target, epoch uint64, c Credentials) error {
-	conn, err := connect(ctx, t, hello{Record{t.Stamp, epoch}, true}, c)
+	conn, err := connectToCopy(ctx, t, hello{Record{t.Stamp, epoch}, true}, c)
 	if err != nil {
 		return err
 	}
 	return conn.Close()
 }
 
-func connect(ctx context.Context, t Target, h hello, c Credentials) (*Conn, error) {
+func connectToCopy(ctx context.Context, t Target, h hello, c Credentials) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
 	conn, err := openTransport(ctx, t, c)

@@ -68,7 +68,7 @@ func Start(ctx context.Context, cfg Config, role Role, settings any) error {
 	if err != nil {
 		return fmt.Errorf("encode the gate's settings: %w", err)
 	}
-	cmd, ready, err := spawn(ctx, cfg, order{Role: role, Dir: cfg.Dir, Settings: encoded})
+	cmd, ready, err := spawnProcess(ctx, cfg, order{Role: role, Dir: cfg.Dir, Settings: encoded})
 	if err != nil {
 		return fmt.Errorf("start the %s's gate: %w", role, err)
 	}
@@ -91,8 +91,8 @@ func Start(ctx context.Context, cfg Config, role Role, settings any) error {
 	return errors.Join(fmt.Errorf("start the %s's gate: %s", role, strings.ReplaceAll(why, "\n", "; ")), ctx.Err())
 }
 
-// spawn returns the process, and the pipe on which it reports readyMark or its error.
-func spawn(ctx context.Context, cfg Config, o order) (*exec.Cmd, *os.File, error) {
+// spawnProcess returns the process, and the pipe on which it reports readyMark or its error.
+func spawnProcess(ctx context.Context, cfg Config, o order) (*exec.Cmd, *os.File, error) {
 	if err := atomicfile.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, nil, err
 	}
@@ -136,7 +136,7 @@ func spawn(ctx context.Context, cfg Config, o order) (*exec.Cmd, *os.File, error
 
 // Stop kills the gate in dir, if there is one, and waits until it and its engine have ended.
 func Stop(ctx context.Context, dir string) error {
-	return poll(ctx, func() error {
+	return pollUntilDone(ctx, func() error {
 		pid, err := FindPID(dir)
 		if err == nil {
 			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended
@@ -165,11 +165,11 @@ func FindPID(dir string) (int, error) {
 }
 
 func waitUntilFree(ctx context.Context, dir string) error {
-	return poll(ctx, func() error { return checkFree(dir) })
+	return pollUntilDone(ctx, func() error { return checkFree(dir) })
 }
 
-// poll calls try until it returns something else than ErrRunning.
-func poll(ctx context.Context, try func() error) error {
+// pollUntilDone calls try until it returns something else than ErrRunning.
+func pollUntilDone(ctx context.Context, try func() error) error {
 	for {
 		err := try()
 		if !errors.Is(err, ErrRunning) {

@@ -42,7 +42,7 @@ type option struct {
 // Accept is the server's side of the handshake, for one writable export of any name. It declines
 // structured replies and every other extension.
 func Accept(conn io.ReadWriter, size int64) error {
-	if _, err := conn.Write(encode(greeting{serverMagic, optionMagic, handshakeFlags})); err != nil {
+	if _, err := conn.Write(encodeFields(greeting{serverMagic, optionMagic, handshakeFlags})); err != nil {
 		return fmt.Errorf("greet NBD client: %w", err)
 	}
 	if _, err := io.CopyN(io.Discard, conn, 4); err != nil {
@@ -55,7 +55,7 @@ func Accept(conn io.ReadWriter, size int64) error {
 		}
 		answer := encodeOptionReply(kind, replyUnsupported)
 		if kind == optionGo {
-			answer = encode(
+			answer = encodeFields(
 				encodeOptionReply(kind, replyInfo, infoExport, size, exportFlags),
 				encodeOptionReply(kind, replyInfo, infoBlockSize, []uint32{512, 4096, MaxLength}),
 				encodeOptionReply(kind, replyAck))
@@ -79,7 +79,7 @@ func Connect(conn io.ReadWriter) (int64, error) {
 	if hello.Magic != serverMagic || hello.OptionMagic != optionMagic || hello.Flags&handshakeFlags != handshakeFlags {
 		return 0, fmt.Errorf("unexpected NBD greeting %x", hello)
 	}
-	if _, err := conn.Write(encode(uint32(handshakeFlags), option{optionMagic, optionExportName, 0})); err != nil {
+	if _, err := conn.Write(encodeFields(uint32(handshakeFlags), option{optionMagic, optionExportName, 0})); err != nil {
 		return 0, fmt.Errorf("ask for NBD export: %w", err)
 	}
 	var export struct {
@@ -109,12 +109,12 @@ func readOption(r io.Reader) (uint32, error) {
 }
 
 func encodeOptionReply(option, kind uint32, fields ...any) []byte {
-	data := encode(fields...)
-	return encode(optionReplyMagic, option, kind, uint32(len(data)), data)
+	data := encodeFields(fields...)
+	return encodeFields(optionReplyMagic, option, kind, uint32(len(data)), data)
 }
 
-// encode joins values of fixed size in network byte order.
-func encode(fields ...any) []byte {
+// encodeFields joins values of fixed size in network byte order.
+func encodeFields(fields ...any) []byte {
 	var b bytes.Buffer
 	for _, field := range fields {
 		if err := binary.Write(&b, binary.BigEndian, field); err != nil {

@@ -12,8 +12,8 @@ func Decide(s Snapshot) Effects {
 	return e
 }
 
-// propose keeps the first change: a second one against the same record could not be stored.
-func (e *Effects) propose(c Change) {
+// proposeChange keeps the first change: a second one against the same record could not be stored.
+func (e *Effects) proposeChange(c Change) {
 	if e.Change.Op == "" {
 		e.Change = c
 	}
@@ -40,11 +40,11 @@ func (e *Effects) decideFiles(s Snapshot) {
 		case c.State == New && i < 0:
 			e.addStep(Create, c)
 		case c.State == New:
-			e.propose(Change{Op: OpCreated, Copy: c.ID, Stamp: s.Files[i].Stamp})
+			e.proposeChange(Change{Op: OpCreated, Copy: c.ID, Stamp: s.Files[i].Stamp})
 		case !found && !c.Missing:
-			e.propose(Change{Op: OpMissing, Copy: c.ID})
+			e.proposeChange(Change{Op: OpMissing, Copy: c.ID})
 		case found && c.Missing:
-			e.propose(Change{Op: OpFound, Copy: c.ID})
+			e.proposeChange(Change{Op: OpFound, Copy: c.ID})
 		}
 	}
 }
@@ -59,7 +59,7 @@ func (e *Effects) decideSession(s Snapshot) {
 		}
 	case r.Epoch < own.Epoch: // the record is older than the session
 	case own.Epoch == 0 && r.Session != own.ID && wanted:
-		e.propose(Change{Op: OpClaim, Session: own.ID})
+		e.proposeChange(Change{Op: OpClaim, Session: own.ID})
 	case r.Session != own.ID || own.Epoch != 0 && own.Epoch != r.Epoch:
 		e.addStep(Stop)
 	case own.Phase == Starting && r.Serving:
@@ -68,7 +68,7 @@ func (e *Effects) decideSession(s Snapshot) {
 		e.decideFencing(s)
 	case !r.Serving: // the record is from before the session opened
 	case own.Phase == Closed:
-		e.propose(Change{Op: OpClose})
+		e.proposeChange(Change{Op: OpClose})
 	default:
 		e.decideServing(s)
 	}
@@ -91,7 +91,7 @@ func (e *Effects) decideFencing(s Snapshot) {
 		fence := Step{Action: Fence, Copies: []Copy{c}, Epoch: s.Record.Epoch}
 		switch {
 		case state == Fenced && c.Machine == s.Machine && s.Record.Dirty:
-			e.propose(Change{Op: OpOpen, Keep: []CopyID{c.ID}}) // no other is better, so failover waits for none
+			e.proposeChange(Change{Op: OpOpen, Keep: []CopyID{c.ID}}) // no other is better, so failover waits for none
 			fenced = append(fenced, c.ID)
 		case state == Fenced:
 			fenced = append(fenced, c.ID)
@@ -110,9 +110,9 @@ func (e *Effects) decideFencing(s Snapshot) {
 		e.Steps = append(e.Steps, retries...) // somebody may have made room
 	case waiting || len(keep) == 0:
 	case s.Record.Dirty:
-		e.propose(Change{Op: OpOpen, Keep: keep[:1]})
+		e.proposeChange(Change{Op: OpOpen, Keep: keep[:1]})
 	default:
-		e.propose(Change{Op: OpOpen, Keep: keep})
+		e.proposeChange(Change{Op: OpOpen, Keep: keep})
 	}
 }
 
@@ -137,7 +137,7 @@ func (e *Effects) decideServing(s Snapshot) {
 	if slices.ContainsFunc(r.Copies, func(c Copy) bool { return c.State == Current && isEqual(c) }) {
 		for _, c := range r.Copies {
 			if hasFailed(c, own.findLink(c.ID)) || c.State == Current && c.Missing {
-				e.propose(Change{Op: OpStale, Copy: c.ID})
+				e.proposeChange(Change{Op: OpStale, Copy: c.ID})
 			}
 		}
 	}
@@ -172,10 +172,10 @@ func (e *Effects) decideCatchUp(s Snapshot, c Copy) {
 	detached := l.State == "" || l.State == Dropped
 	switch {
 	case c.State == Syncing && l.State == Equal && l.Attempt == c.Attempt:
-		e.propose(Change{Op: OpCurrent, Copy: c.ID})
+		e.proposeChange(Change{Op: OpCurrent, Copy: c.ID})
 	case !detached || s.Session.Phase != Serving:
 	case c.State == Stale && !c.Missing && !slices.Contains(s.Avoid, c.ID):
-		e.propose(Change{Op: OpSync, Copy: c.ID})
+		e.proposeChange(Change{Op: OpSync, Copy: c.ID})
 	case c.State == Syncing && c.Attempt > l.Attempt && l.Tracked:
 		e.addStep(CopyChanged, c)
 	case c.State == Syncing && c.Attempt > l.Attempt:

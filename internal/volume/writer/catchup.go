@@ -46,14 +46,14 @@ func (s *service) takeCheckpoint(m *member) error {
 		return err
 	}
 	spare := old + 1
-	if s.members.flush(m) {
+	if s.members.requestFlush(m) {
 		s.generations[m.place], spare = old+1, old
 	}
 	return s.monitor.Execute("block-dirty-bitmap-remove", qsd.Object{"node": volumeNode, "name": nameBitmap(m.place, spare)})
 }
 
 func (s *service) beginCatchUp(ctx context.Context, c CatchUp) error {
-	m, before, err := s.members.admit(c)
+	m, before, err := s.members.admitCopy(c)
 	if m == nil {
 		return err
 	}
@@ -63,9 +63,9 @@ func (s *service) beginCatchUp(ctx context.Context, c CatchUp) error {
 			<-before.tended
 		}
 		if err := s.catchUp(ctx, m, c); err != nil {
-			s.members.fail(m, err)
-		} else if s.members.flush(m) {
-			s.members.promote(m)
+			s.members.failMember(m, err)
+		} else if s.members.requestFlush(m) {
+			s.members.promoteMember(m)
 			s.takeCheckpoints(m)
 		}
 	}()

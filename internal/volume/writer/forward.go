@@ -58,17 +58,17 @@ func (ms *members) serveEngine(conn io.ReadWriter, place int, isCatchUp bool) er
 		if closing && !isCatchUp && req.Command != nbd.Flush {
 			return errors.New("the engine wrote after the writer was closed")
 		}
-		if err := ms.forward(m, p, in); err != nil {
+		if err := ms.forwardRequest(m, p, in); err != nil {
 			return err
 		}
 	}
 }
 
-// forward sends a write or a flush to m. If m is nil, dropped or not yet connected, it succeeds at
+// forwardRequest sends a write or a flush to m. If m is nil, dropped or not yet connected, it succeeds at
 // once: the engine's bitmap, or a whole catch-up, makes up for it.
-func (ms *members) forward(m *member, p pending, payload *bufio.Reader) error {
+func (ms *members) forwardRequest(m *member, p pending, payload *bufio.Reader) error {
 	if m != nil {
-		if taken, err := ms.send(m, p, payload); taken {
+		if taken, err := ms.sendRequest(m, p, payload); taken {
 			return err
 		}
 	}
@@ -84,7 +84,7 @@ func (ms *members) forward(m *member, p pending, payload *bufio.Reader) error {
 // forwardRead sends a read to a member that is current. There always is one.
 func (ms *members) forwardRead(p pending) {
 	for taken := false; !taken; {
-		taken, _ = ms.send(ms.chooseReader(), p, nil) // only a payload can fail
+		taken, _ = ms.sendRequest(ms.chooseReader(), p, nil) // only a payload can fail
 	}
 }
 
@@ -101,9 +101,9 @@ func (ms *members) chooseReader() *member {
 	return best
 }
 
-// send leaves a request with m until that confirms it or is dropped, and reports whether m took it.
+// sendRequest leaves a request with m until that confirms it or is dropped, and reports whether m took it.
 // The error is the payload's.
-func (ms *members) send(m *member, p pending, payload *bufio.Reader) (taken bool, err error) {
+func (ms *members) sendRequest(m *member, p pending, payload *bufio.Reader) (taken bool, err error) {
 	m.sending.Lock()
 	defer m.sending.Unlock()
 	ms.mu.Lock()
@@ -123,7 +123,7 @@ func (ms *members) send(m *member, p pending, payload *bufio.Reader) (taken bool
 		return true, err
 	}
 	if err := m.out.Flush(); err != nil {
-		ms.fail(m, fmt.Errorf("connection lost: %w", err))
+		ms.failMember(m, fmt.Errorf("connection lost: %w", err))
 	}
 	return true, nil
 }
@@ -147,8 +147,8 @@ func (m *member) passPayload(req nbd.Request, from *bufio.Reader) error {
 	return nil
 }
 
-// release answers what a dropped member has held. Its reads go to another.
-func (ms *members) release(m *member, held map[uint64]pending) {
+// releaseRequests answers what a dropped member has held. Its reads go to another.
+func (ms *members) releaseRequests(m *member, held map[uint64]pending) {
 	m.sending.Lock() // the engine must not get a reply to a write that it is still sending
 	defer m.sending.Unlock()
 	for _, p := range held {
@@ -160,18 +160,18 @@ func (ms *members) release(m *member, held map[uint64]pending) {
 	}
 }
 
-// flush waits as a write does, and reports whether m has confirmed it and is still in use.
-func (ms *members) flush(m *member) bool {
+// requestFlush waits as a write does, and reports whether m has confirmed it and is still in use.
+func (ms *members) requestFlush(m *member) bool {
 	answered := make(chan struct{})
-	if taken, _ := ms.send(m, pending{nbd.Request{Command: nbd.Flush}, func([]byte) { close(answered) }}, nil); !taken {
+	if taken, _ := ms.sendRequest(m, pending{nbd.Request{Command: nbd.Flush}, func([]byte) { close(answered) }}, nil); !taken {
 		return false
 	}
 	<-answered
 	return !m.isCut()
 }
 
-// connect gives m its connection, and watches that until m is cut.
-func (ms *members) connect(m *member, conn io.ReadWriteCloser, silence time.Duration) {
+// connectMember gives m its connection, and watches that until m is cut.
+func (ms *members) connectMember(m *member, conn io.ReadWriteCloser, silence time.Duration) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	if m.isCut() {
@@ -179,7 +179,7 @@ func (ms *members) connect(m *member, conn io.ReadWriteCloser, silence time.Dura
 		return
 	}
 	m.conn, m.out = conn, bufio.NewWriterSize(conn, bufferSize)
-	go func() { ms.fail(m, ms.receiveReplies(m, conn)) }()
+	go func() { ms.failMember(m, ms.receiveReplies(m, conn)) }()
 	go ms.watchSilence(m, silence)
 }
 
@@ -208,7 +208,7 @@ func (ms *members) receiveReplies(m *member, conn io.Reader) error {
 				return fmt.Errorf("connection lost: %w", err)
 			}
 		}
-		if !ms.settle(m, reply.Cookie) {
+		if !ms.settleRequest(m, reply.Cookie) {
 			return net.ErrClosed
 		}
 		m.awaitingEngine.Add(1)
@@ -217,8 +217,8 @@ func (ms *members) receiveReplies(m *member, conn io.Reader) error {
 	}
 }
 
-// settle takes a confirmed request from m, unless m was cut meanwhile.
-func (ms *members) settle(m *member, cookie uint64) bool {
+// settleRequest takes a confirmed request from m, unless m was cut meanwhile.
+func (ms *members) settleRequest(m *member, cookie uint64) bool {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	if m.isCut() {

@@ -50,7 +50,7 @@ func newBench(t *testing.T) *bench {
 func (b *bench) connectDisk(m *member) net.Conn {
 	disk, conn := net.Pipe()
 	b.t.Cleanup(func() { _ = disk.Close() })
-	b.connect(m, conn, silence)
+	b.connectMember(m, conn, silence)
 	return disk
 }
 
@@ -100,7 +100,7 @@ func (b *bench) expectState(place int, want State) {
 
 func (b *bench) mustDrop(c Copy) {
 	b.t.Helper()
-	if err := b.drop(c); err != nil {
+	if err := b.dropCopy(c); err != nil {
 		b.t.Fatal(err)
 	}
 }
@@ -145,7 +145,7 @@ func TestAReadThatBreaksOffGoesToAnotherCopy(t *testing.T) {
 		_ = b.disks[0].Close()
 		b.expectReply(false)
 		b.mustDrop(newCopy("a", 1))
-		m, _, _ := b.admit(CatchUp{Copy: newCopy("a", 2)})
+		m, _, _ := b.admitCopy(CatchUp{Copy: newCopy("a", 2)})
 		b.connectDisk(m)
 		for range 2 { // nor does a new one go to the copy that is catching up
 			answer(b.disks[1], 0, []byte("good"))
@@ -164,16 +164,16 @@ func TestACopyHoldsWritesOnlyOnceItIsEqual(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBench(t)
 			b.mustDrop(newCopy("a", 1))
-			m, _, _ := b.admit(CatchUp{Copy: newCopy("a", 2)})
+			m, _, _ := b.admitCopy(CatchUp{Copy: newCopy("a", 2)})
 			disk := b.connectDisk(m)
 			b.ask(nbd.Write, 512)
 			b.expectReply(false)
 			if equal {
-				b.promote(m)
+				b.promoteMember(m)
 			}
 			answer(disk, syscall.EIO, nil)
 			b.expectReply(!equal)
-			b.promote(m)
+			b.promoteMember(m)
 			b.expectState(0, map[bool]State{false: Dropped, true: Failed}[equal])
 		})
 	}
@@ -182,7 +182,7 @@ func TestACopyHoldsWritesOnlyOnceItIsEqual(t *testing.T) {
 func TestCloseWaitsForEveryCopyAndEndsWriting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
-		_, _, _ = b.admit(CatchUp{Copy: newCopy("c", 1), Whole: true})
+		_, _, _ = b.admitCopy(CatchUp{Copy: newCopy("c", 1), Whole: true})
 		go b.close()
 		answer(b.disks[0], 0, nil)
 		answer(b.disks[1], syscall.EIO, nil)
@@ -195,7 +195,7 @@ func TestCloseWaitsForEveryCopyAndEndsWriting(t *testing.T) {
 		if !b.readStatus().Closed {
 			t.Error("not closed")
 		}
-		if _, _, err := b.admit(CatchUp{Copy: newCopy("b", 2)}); !errors.Is(err, errClosed) {
+		if _, _, err := b.admitCopy(CatchUp{Copy: newCopy("b", 2)}); !errors.Is(err, errClosed) {
 			t.Errorf("got %v, want errClosed", err)
 		}
 		b.ask(nbd.Write, 512)
@@ -210,7 +210,7 @@ func TestChangesOfMembersThatAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		catchUp := func(stamp copies.Stamp, attempt uint64, whole bool) error {
-			_, _, err := b.admit(CatchUp{Copy: newCopy(stamp, attempt), Whole: whole})
+			_, _, err := b.admitCopy(CatchUp{Copy: newCopy(stamp, attempt), Whole: whole})
 			return err
 		}
 		for i, step := range []struct {
@@ -222,9 +222,9 @@ func TestChangesOfMembersThatAreRefused(t *testing.T) {
 			{catchUp("c", 1, true), ""},
 			{catchUp("c", 1, true), ""}, // repeated after a restart of the caller
 			{catchUp("d", 1, true), "places of the writer are taken"},
-			{b.drop(newCopy("a", 1)), ""},
-			{b.drop(newCopy("b", 1)), "the last that has all writes"},
-			{b.drop(newCopy("c", 1)), ""},
+			{b.dropCopy(newCopy("a", 1)), ""},
+			{b.dropCopy(newCopy("b", 1)), "the last that has all writes"},
+			{b.dropCopy(newCopy("c", 1)), ""},
 			{catchUp("c", 2, false), "not known"},
 			{catchUp("d", 1, true), ""}, // in the place of c, so that a stays tracked
 			{catchUp("a", 2, false), ""},
@@ -239,7 +239,7 @@ func TestChangesOfMembersThatAreRefused(t *testing.T) {
 func TestASilentCopyIsAwaitedWhileNoOtherAnswers(t *testing.T) {
 	for name, loseOther := range map[string]func(*bench){
 		"it is the last":           func(b *bench) { b.mustDrop(newCopy("b", 1)) },
-		"the other is silent, too": func(b *bench) { go b.flush(b.places[1]); _, _ = nbd.ReadRequest(b.disks[1]) },
+		"the other is silent, too": func(b *bench) { go b.requestFlush(b.places[1]); _, _ = nbd.ReadRequest(b.disks[1]) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

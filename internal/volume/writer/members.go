@@ -86,9 +86,9 @@ func (ms *members) readStatus() Status {
 	return status
 }
 
-// fail takes note of a copy's failure. One that was never reported as equal cannot be on record as
+// failMember takes note of a copy's failure. One that was never reported as equal cannot be on record as
 // current, so nothing has to wait for it.
-func (ms *members) fail(m *member, reason error) {
+func (ms *members) failMember(m *member, reason error) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	ms.failLocked(m, reason)
@@ -107,8 +107,8 @@ func (ms *members) failLocked(m *member, reason error) {
 	m.cutLocked()
 }
 
-// drop implements Writer.Drop.
-func (ms *members) drop(c Copy) error {
+// dropCopy implements Writer.Drop.
+func (ms *members) dropCopy(c Copy) error {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	m := ms.findLocked(c)
@@ -127,7 +127,7 @@ func (ms *members) dropLocked(m *member) {
 	m.cutLocked()
 	held := m.pending
 	m.pending = nil
-	go ms.release(m, held)
+	go ms.releaseRequests(m, held)
 }
 
 func (ms *members) findLocked(c Copy) *member {
@@ -139,9 +139,9 @@ func (ms *members) findLocked(c Copy) *member {
 	return nil
 }
 
-// admit gives a copy that is to catch up a place, and returns its member and the one that had the
+// admitCopy gives a copy that is to catch up a place, and returns its member and the one that had the
 // place, if any. m is nil if the attempt is known.
-func (ms *members) admit(c CatchUp) (m, before *member, err error) {
+func (ms *members) admitCopy(c CatchUp) (m, before *member, err error) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	known := ms.findLocked(c.Copy)
@@ -189,9 +189,9 @@ func (ms *members) noteProgress(m *member, copied, total int64) {
 	m.status.Copied, m.status.Total = copied, total
 }
 
-// promote attaches a member that has caught up, unless it was dropped meanwhile: then the engine's
+// promoteMember attaches a member that has caught up, unless it was dropped meanwhile: then the engine's
 // job has written part of it to nowhere.
-func (ms *members) promote(m *member) {
+func (ms *members) promoteMember(m *member) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	if m.status.State == CatchingUp {
@@ -213,7 +213,7 @@ func (ms *members) close() {
 	}
 	ms.mu.Unlock()
 	for _, m := range current {
-		ms.flush(m)
+		ms.requestFlush(m)
 	}
 	ms.mu.Lock()
 	defer ms.mu.Unlock()

@@ -92,7 +92,7 @@ func (s *service) dialMember(ctx context.Context, m *member, t copies.Target) er
 	if conn.Size != s.size {
 		return errors.Join(fmt.Errorf("copy %s has %d bytes, and the volume %d", t.Stamp, conn.Size, s.size), conn.Close())
 	}
-	s.members.connect(m, conn, s.cfg.Silence)
+	s.members.connectMember(m, conn, s.cfg.Silence)
 	return nil
 }
 
@@ -148,7 +148,7 @@ func (s *service) handleRequest(ctx context.Context, r request) (any, error) {
 	var err error
 	switch {
 	case r.Drop != nil:
-		err = s.members.drop(*r.Drop)
+		err = s.members.dropCopy(*r.Drop)
 	case r.CatchUp != nil:
 		err = s.beginCatchUp(ctx, *r.CatchUp)
 	case r.Close:

@@ -122,7 +122,7 @@ func Attach(ctx context.Context, cfg Config) (Writer, error) {
 	cfg.Places = cmp.Or(cfg.Places, 3)
 	cfg.Silence = cmp.Or(cfg.Silence, 5*time.Second)
 	cfg.Checkpoint = cmp.Or(cfg.Checkpoint, 5*time.Second)
-	if err := cfg.check(); err != nil {
+	if err := cfg.checkFields(); err != nil {
 		return Writer{}, err
 	}
 	if _, err := qsd.Find(); err != nil {
@@ -131,7 +131,7 @@ func Attach(ctx context.Context, cfg Config) (Writer, error) {
 	return Open(cfg.Gate.Dir), gate.Start(ctx, cfg.Gate, Role, cfg)
 }
 
-func (c Config) check() error {
+func (c Config) checkFields() error {
 	stamps := map[copies.Stamp]bool{}
 	for _, each := range c.Copies {
 		stamps[each.Stamp] = true
